@@ -103,6 +103,7 @@ def make_command(name: str, invocation: str, simulate: Simulate) -> click.Comman
         type=click.Choice(["trio", "asyncio", "threads"], case_sensitive=False),
         help="What --program uses.  [default: detected]",
     )
+    @click.option("--sockets", is_flag=True, help="Simulate the TCP connections of --program too.")
     @click.option(
         "--runs",
         type=click.IntRange(1, MAX_RUNS),
@@ -127,13 +128,14 @@ def make_command(name: str, invocation: str, simulate: Simulate) -> click.Comman
         seed: int,
         program: str | None,
         backend: str | None,
+        sockets: bool,
         runs: int,
         as_json: bool,
         html: Path | None,
         schedule: Path | None,
         where: Where,
     ) -> None:
-        run_seed = partial(_run_seed, simulate, scenario, _check_program(program, backend))
+        run_seed = partial(_run_seed, simulate, scenario, _check_program(program, backend, sockets))
         if schedule is not None:
             _write(schedule, schedule_json(scenario, seed))
         seeds = range(seed, seed + runs)
@@ -158,12 +160,13 @@ def make_command(name: str, invocation: str, simulate: Simulate) -> click.Comman
 simulate = make_command("simulate", "gossipgroups simulate", run.simulate)
 
 
-def _check_program(name: str | None, backend: str | None) -> Program | None:
+def _check_program(name: str | None, backend: str | None, sockets: bool) -> Program | None:
     if name is None:
-        if backend is not None:
-            raise click.UsageError("--backend applies only to --program; add that flag")
+        if backend is not None or sockets:
+            flag = "--sockets" if sockets else "--backend"
+            raise click.UsageError(f"{flag} applies only to --program; add that flag")
         return None
-    program = Program(name, backend)
+    program = Program(name, backend, sockets)
     try:
         with redirect_stdout(sys.stderr):
             program.load()

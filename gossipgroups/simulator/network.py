@@ -23,9 +23,14 @@ PORT = 7946
 class ScenarioNetwork(SimulatedNetwork):
     """Counts traffic, and resolves unknown names to the seed nodes, so that production URLs work."""
 
-    def __init__(self, scenario: Scenario, seed: int) -> None:
+    def __init__(self, scenario: Scenario, seed: int, *, sockets: bool = False) -> None:
         self.hosts = [node_name(slot) for slot in range(scenario.slots)]
-        super().__init__(seed, hosts=self.hosts, line=Line(latency=scenario.zone_latency, loss=scenario.loss))
+        super().__init__(
+            seed,
+            hosts=self.hosts,
+            line=Line(latency=scenario.zone_latency, loss=scenario.loss),
+            sockets=sockets,
+        )
         self.traffic = Traffic(scenario)
         self.trace = blake2b(digest_size=8)
         self.configs: set[Config] = set()

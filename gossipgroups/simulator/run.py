@@ -36,7 +36,8 @@ def simulate(
     on_second: Callable[[], None] | None = None,
 ) -> Result:
     """Run a scenario with `program`, or the built-in workload. `on_second` is called every virtual second."""
-    with _silenced(), ScenarioNetwork(scenario, seed) as network:
+    sockets = program is not None and program.sockets
+    with _silenced(), ScenarioNetwork(scenario, seed, sockets=sockets) as network:
         function, backend = (partial(workload, scenario), "trio") if program is None else program.load()
         observer = Observer(scenario, seed, network.traffic, is_custom=program is not None, record=record)
         run = runner_of(network, backend)

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import errno
 import ipaddress
+import warnings
 from collections import Counter
 from collections.abc import (
     Awaitable,
@@ -47,6 +48,9 @@ from gossipgroups.testing.real_sockets import grpc_guards, warn
 from gossipgroups.testing.scheduler import seeded_scheduler
 from gossipgroups.testing.signals import own_signals
 from gossipgroups.testing.sockets import SimulatedDatagrams, SimulatedUdp
+from gossipgroups.testing.streams.internals import SocketLoop, check_support
+from gossipgroups.testing.streams.patching import simulated_sockets
+from gossipgroups.testing.streams.stack import TcpStack
 from gossipgroups.testing.threads.patching import simulate_threads
 from gossipgroups.testing.threads.program import ThreadedProgram
 from gossipgroups.testing.threads.turns import VirtualTime, here
@@ -66,23 +70,30 @@ class SimulatedNetwork:
     """A network of hosts with adjustable link conditions and faults. Use it as a context manager.
 
     The names in `hosts` resolve to 10.0.0.1, 10.0.0.2 and so on. Other addresses can be used without a name.
-    All methods accept either a host name or an IP address.
+    All methods accept either a host name or an IP address. With `sockets`, the TCP connections of async
+    programs use this network too.
     """
 
     open_to_strangers = False
 
-    def __init__(self, seed: int = 0, *, hosts: Iterable[str] = (), line: Line = Line()) -> None:
+    def __init__(
+        self, seed: int = 0, *, hosts: Iterable[str] = (), line: Line = Line(), sockets: bool = False
+    ) -> None:
         if isinstance(hosts, str):
             raise InvalidValue(
                 f"'hosts' must be an iterable of names, got {shortened(hosts)}; put it in a list"
             )
         check_simulation_support()
+        if sockets:
+            check_support()
         self.seed = seed
         self._udp = SimulatedUdp(seed, _validate_line(line))
-        self.has_sockets = False
-        self._hosts = Hosts()
-        self._names = self._hosts.names
+        self.has_sockets = sockets
+        self._host_table = Hosts()
+        self._names = self._host_table.names
+        self._tcp_stack = TcpStack(self._udp, self._host_table)
         self._processes: list[Process] = []
+        self._has_killed = False
         self._starts: Counter[str] = Counter()
         self._services: dict[str, tuple[tuple[str, int], ...]] = {}
         self._announced: dict[tuple[str, str], set[Address]] = {}
@@ -116,6 +127,8 @@ class SimulatedNetwork:
         self._on_exit = None
         if isinstance(error, Exception):
             error.add_note(f"on {self!r}")
+        for warning in self._tcp_stack.warnings() if error is None else ():
+            warnings.warn(warning, RuntimeWarning, stacklevel=2)
 
     # Hosts and programs.
 
@@ -159,7 +172,7 @@ class SimulatedNetwork:
         if new in taken or any(existing.host == new for existing in self._udp.sockets):
             raise InvalidValue(f"address {new} is in use; choose another one for host {host!r}")
         self._udp.move(old, new)
-        self._hosts.used |= {old, new}
+        self._host_table.used |= {old, new}
         self._clock_offsets[new] = self._clock_offsets.pop(old, 0.0)
         for name, addresses in self._names.items():
             self._names[name] = tuple(new if existing == old else existing for existing in addresses)
@@ -200,7 +213,7 @@ class SimulatedNetwork:
         """
         simulation = here.run or VirtualTime(watch)
         threads = simulation.real_threads if simulation.skips_waits else None
-        with closing(VirtualLoop(threads, warn)) as loop:
+        with closing(SocketLoop(threads) if self.has_sockets else VirtualLoop(threads, warn)) as loop:
             return await self._run(host, loop, lambda: loop.run(program(*args, **kwargs)))
 
     async def run_threads(self, host: str, program: Callable[..., T], *args: Any, **kwargs: Any) -> T | None:
@@ -212,6 +225,11 @@ class SimulatedNetwork:
         Raises `NotSimulated` if any blocking program of this trio run uses real I/O or stops virtual time,
         and `InvalidValue` on an unsupported Python.
         """
+        if self.has_sockets:
+            raise InvalidValue(
+                "cannot simulate the sockets of a blocking program; omit the sockets option, and replace its "
+                "client with gossipgroups.testing.rpc.call_blocking"
+            )
         simulate_threads(simulation := here.run or VirtualTime(watch))
         threads = ThreadedProgram(simulation, self.seed, host, reports_errors=error_hook.get() is not None)
         return await self._run(host, threads, partial(threads.run, partial(program, *args, **kwargs)))
@@ -221,7 +239,7 @@ class SimulatedNetwork:
     ) -> T | None:
         address = self.address(host)
         self._starts[host] += 1
-        self._hosts.used.add(address)
+        self._host_table.used.add(address)
         process = Process(self, address, loop, f"{host}-{self._starts[host]}", self._clock_offsets)
         simulation, kill = here.run or VirtualTime(watch), partial(process.crash, silent=False)
         if simulation.has_mock_clock or here.simulation is not None:
@@ -241,6 +259,8 @@ class SimulatedNetwork:
                     patches.enter_context(each.applied())
                 if not isinstance(loop, ThreadedProgram):
                     patches.enter_context(own_signals.applied())
+                if self.has_sockets:
+                    patches.enter_context(simulated_sockets.applied())
                 return await process.run(main, on_cancel=lambda: self.resume(process.host))
         finally:
             self._processes.remove(process)
@@ -309,10 +329,13 @@ class SimulatedNetwork:
         self._kill(processes, sockets, silent=silent)
         if port is None:
             self._udp.paused.difference_update(hosts)
+            for host in hosts:
+                self._tcp_stack.thaw(host)
         if silent:
             self._udp.silent.update(hosts)
 
     def _kill(self, processes: list[Process], sockets: Sequence[object] = (), *, silent: bool) -> None:
+        self._has_killed = True
         # A process takes all of its coordinators with it.
         for socket in list(self._udp.sockets.values()):
             if socket in sockets or socket.owner in processes:
@@ -350,6 +373,8 @@ class SimulatedNetwork:
         self._clock_offsets.update(dict.fromkeys(self._addresses(host), seconds))
 
     def _freeze_kernel(self, host: str, *, is_frozen: bool) -> None:
+        for each in self._addresses(host):
+            (self._tcp_stack.freeze if is_frozen else self._tcp_stack.thaw)(each)
         for address, connections in self._udp.tcp.processes.items():
             if address.host in self._addresses(host):
                 connections.is_frozen = is_frozen

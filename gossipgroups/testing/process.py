@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import signal
+import threading
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from contextlib import suppress
 from contextvars import ContextVar, copy_context
@@ -42,6 +43,8 @@ class Process:
         self.network = network
         self.host = host
         self.loop = loop
+        self.thread = threading.current_thread()
+        """That of the trio run."""
         self.has_crashed = False
         self.is_silent = False
         """Whether its machine went down too, so that peers are not notified of the exit."""
@@ -156,11 +159,14 @@ class Process:
             self._main.shield = any(map(_is_custom, self.signal_handlers.values()))
         return previous
 
-    def raise_signal(self, number: int) -> None:
-        """Act as `signal.raise_signal`. Without a handler, the process dies."""
-        if not self._call_handlers(number) and self.signal_handlers[number] != signal.SIG_IGN:
-            self.network._kill([self], silent=False)
-            raise Killed
+    def raise_signal(self, number: int) -> bool:
+        """Act as `signal.raise_signal`, where the default is death. Return false for the test's Ctrl-C."""
+        if self._call_handlers(number) or self.signal_handlers[number] == signal.SIG_IGN:
+            return True
+        if number == signal.SIGINT and not self._was_stopped:
+            return False
+        self.network._kill([self], silent=False)
+        raise Killed
 
     def _call_handlers(self, number: int) -> bool:
         # A real loop also learns of a signal whose handler was replaced, through its wake-up descriptor.

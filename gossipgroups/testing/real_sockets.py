@@ -25,7 +25,7 @@ from gossipgroups.transport.network import current_network
 
 def current_hosts() -> Hosts | None:
     """Return the hosts of the caller's network, if it is simulated."""
-    return getattr(current_network.get(), "_hosts", None)
+    return getattr(current_network.get(), "_host_table", None)
 
 
 def has_simulated_sockets() -> bool:
@@ -112,7 +112,7 @@ def _wrap_getaddrinfo(real: Callable[..., Any]) -> Any:
     return getaddrinfo
 
 
-GUARDS = {
+GUARDS: dict[tuple[Any, str], Callable[[Any], object]] = {
     **{
         (socket.socket, name): _wrap_method
         for name in ("connect", "connect_ex", "listen", "sendmsg", "sendto")

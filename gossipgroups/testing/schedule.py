@@ -6,13 +6,14 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import os
 import random
 import threading
 import warnings
 from collections import Counter
-from collections.abc import Awaitable, Callable
-from contextlib import ExitStack
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import ExitStack, contextmanager, nullcontext
 from contextvars import copy_context
 from dataclasses import dataclass, field
 from functools import partial
@@ -57,6 +58,7 @@ class Schedule:
         ready: Check | None = None,
         ready_within: float = READY_TIMEOUT,
         html: str | os.PathLike[str] | None = None,
+        sockets: bool = False,
     ) -> None:
         """Run a program on every host in virtual time, and apply the steps.
 
@@ -73,6 +75,7 @@ class Schedule:
         - `ready`: a check that must pass before the first step. It is tried from 5 s after the start, for up
           to `ready_within` seconds.
         - `html`: a file to which a failure writes its whole history as a page.
+        - `sockets`: whether an async program's own TCP connections use the simulated network too.
 
         The other checks receive the set of running hosts. A check fails by raising `AssertionError` or by
         returning a falsy value other than `None`. A `RuntimeWarning` reports programs that exited too early
@@ -89,7 +92,7 @@ class Schedule:
         if within is None:
             within = rest_seconds(Config.lan(), len(self.hosts))
         chosen = infer_backend(program) if backend is None else backend
-        with SimulatedNetwork(self.seed, hosts=self.hosts) as network:
+        with SimulatedNetwork(self.seed, hosts=self.hosts, sockets=sockets) as network:
             cluster = Cluster(network, self.hosts, runner_of(network, chosen), program)
             played.count += 1
             played.latest = self
@@ -97,7 +100,8 @@ class Schedule:
             checks = {"always": always, "after_calm": after_calm, "final": final, "ready": ready}
             play = partial(cluster.play, actions, **checks, within=within, ready_within=ready_within)
             try:
-                run_in_virtual_time(self.seed, play)
+                with _ignoring_leaks(network) if sockets else nullcontext():
+                    run_in_virtual_time(self.seed, play)
             except BaseException as group:
                 error = first_exception(group)  # hypothesis distinguishes failures by their origin
                 if isinstance(error, RuntimeError | InvalidValue) and any(
@@ -134,6 +138,17 @@ class Schedule:
         for line in rest:
             printer.break_()
             printer.text(line)
+
+
+@contextmanager
+def _ignoring_leaks(network: SimulatedNetwork) -> Iterator[None]:
+    """Finalise the clients that crashed programs could not close, which warn unlike in a real crash."""
+    with warnings.catch_warnings(action="ignore", category=ResourceWarning):
+        try:
+            yield
+        finally:
+            if network._has_killed:
+                gc.collect()
 
 
 class _Timeline(str):

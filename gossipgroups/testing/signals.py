@@ -54,8 +54,8 @@ def _wrap_send(real: Callable[..., None], *, takes_pid: bool) -> Any:
             real(*args)
         elif (process := _process()) is None:
             refuse(f"a thread of an async program cannot call {real.__name__}; mock it in the test")
-        else:
-            process.raise_signal(args[-1])
+        elif not process.raise_signal(args[-1]):
+            real(*args)
 
     return send
 

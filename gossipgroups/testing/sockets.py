@@ -173,7 +173,7 @@ class SimulatedUdp:
         self.paused: set[str] = set()
         self.silent: set[str] = set()
         """Hosts that are down and therefore send no ICMP errors."""
-        self.tcp: Tcp = Tcp(self.medium, self.silent, trio.current_time, self._call_at)
+        self.tcp: Tcp = Tcp(self.medium, self.silent, trio.current_time, self.call_at)
         self._bound: Counter[Address] = Counter()
         self._host_rngs: dict[str, random.Random] = {}
         self._ports_tried: Counter[str] = Counter()
@@ -286,7 +286,8 @@ class SimulatedUdp:
             heappush(self._in_flight, (at, sender, number, packet, destination))
             self._sleep.deadline = min(self._sleep.deadline, at)
 
-    def _call_at(self, time: float, address: Address, action: Action) -> None:
+    def call_at(self, time: float, address: Address, action: Action) -> None:
+        """Call a function at a virtual time. `address` orders simultaneous calls."""
         self._sent[address] += 1
         heappush(self._calls, (time, address, self._sent[address], action))
         self._sleep.deadline = min(self._sleep.deadline, time)

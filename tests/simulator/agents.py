@@ -120,3 +120,11 @@ def opening_a_socket():
 
 async def with_two_arguments(host, port):
     pass
+
+
+async def calling_node1(host):
+    await asyncio.start_server(lambda reader, writer: writer.close(), None, 80)
+    async with gossipgroups.get_coordinator("gossip://node1?bind=0.0.0.0:7946", host) as coordinator:
+        (await asyncio.open_connection("node1", 80))[1].close()
+        await coordinator.join_group("readers", create=True)
+        await asyncio.Event().wait()

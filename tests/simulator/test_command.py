@@ -77,6 +77,8 @@ def test_help_has_the_flags_of_sims_run() -> None:
         ("--min-members 2", "min_members needs shards"),
         ("--nodes 3 --shards 4 --min-members 4", "between 1 and 3"),
         ("--backend trio", "only to --program"),
+        ("--sockets", "only to --program"),
+        (f"--program {AGENTS}:in_threads --sockets", "omit --sockets"),
         (f"--shards 4 --program {AGENTS}:in_trio", "remove --shards"),
         ("--program agent", "expected MODULE:FUNCTION or FILE.py:FUNCTION"),
         ("--program no_such_agent:main", "No module named 'no_such_agent'"),
@@ -174,6 +176,11 @@ def test_runs_are_pooled_identically_by_worker_processes() -> None:
 
 
 # Programs.
+
+
+def test_program_can_use_simulated_sockets() -> None:
+    found = report(f"--nodes 3 --duration 1s --program {AGENTS}:calling_node1 --backend asyncio --sockets")
+    assert (found["group"], found["exceptions"], found["warnings"]) == ("readers", [], [])
 
 
 @pytest.mark.long

@@ -1,0 +1,1 @@
+"""A program's own TCP on the simulated network: `sockets=True`."""
