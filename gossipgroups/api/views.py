@@ -6,12 +6,14 @@ import time
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, Self
 
 from gossipgroups.errors import CoordinatorClosed, InvalidValue, shortened
 from gossipgroups.ownership import OwnedKey, Owners
 from gossipgroups.protocol.convergence.view_reports import Report
 from gossipgroups.protocol.groups.view import capabilities_of
+from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.registers import MembershipRegister
 from gossipgroups.reactor.futures import Future
 from gossipgroups.runtime.handle import NodeHandle
@@ -20,14 +22,14 @@ from gossipgroups.runtime.view_feed import FollowGroup, Version
 Records = Mapping[str, MembershipRegister]
 
 
-class _Capabilities(Mapping[str, Any]):
-    """Decodes capabilities on access, so that callers cannot modify the view and unread ones cost nothing."""
+class _ByMember(Mapping[str, Any]):
+    """Computes values on access, so that callers cannot modify the view and unread ones cost nothing."""
 
-    def __init__(self, records: Records) -> None:
-        self._records = records
+    def __init__(self, records: Records, value_of: Callable[[MembershipRegister], Any]) -> None:
+        self._records, self._value_of = records, value_of
 
     def __getitem__(self, member: str) -> Any:
-        return capabilities_of(self._records[member])
+        return self._value_of(self._records[member])
 
     def __iter__(self) -> Iterator[str]:
         return iter(sorted(self._records))
@@ -48,6 +50,7 @@ class View:
       replaced is in both. In the first view, all members have joined.
     - `converged`: whether every live node had exactly this view.
     - `busy`: the members whose processes are running but unresponsive, as seen by this node.
+    - `addresses`: a mapping from each member to the gossip address of its node.
     """
 
     group_id: str
@@ -57,6 +60,7 @@ class View:
     left: frozenset[str]
     converged: bool
     busy: frozenset[str] = frozenset()
+    addresses: Mapping[str, Address] = field(default_factory=dict, compare=False)
     _owners: Owners | None = field(default=None, init=False, repr=False, compare=False)
 
     def owner(self, key: OwnedKey) -> str | None:
@@ -185,6 +189,7 @@ class ViewStream:
             previous is not None
             and _busy_members(previous) == busy
             and previous.converged == report.converged
+            and previous.addresses == report.addresses
             and len(stayed) == len(before) == len(records)
             and all(before[member].capabilities == records[member].capabilities for member in stayed)
         ):
@@ -192,9 +197,15 @@ class ViewStream:
         self._yielded = report
         members = frozenset(records)
         left = frozenset(before.keys() - stayed)
+        capabilities = _ByMember(records, capabilities_of)
+        addresses = _ByMember(records, partial(_address_of, report))
         return View(
-            self._group, members, _Capabilities(records), members - stayed, left, report.converged, busy
+            self._group, members, capabilities, members - stayed, left, report.converged, busy, addresses
         )
+
+
+def _address_of(report: Report, record: MembershipRegister) -> Address:
+    return report.addresses[record.node_id]
 
 
 def _busy_members(report: Report) -> frozenset[str]:

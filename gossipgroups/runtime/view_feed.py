@@ -47,8 +47,9 @@ class ViewFeeds:
         self._feeds: WeakValueDictionary[str, ViewFeed] = WeakValueDictionary()
         reports.views.followed = self._feeds
         self._busy: frozenset[NodeId] = frozenset()
+        self._moves = reports.views.moves
         self._may_be_outdated = False
-        """Whether a feed may not show `_busy` yet."""
+        """Whether a feed may not show `_busy` or the latest addresses yet."""
 
     def follow(self, call: FollowGroup) -> None:
         """Add a reader. Call `publish` first, because an unpublished report predates the current view."""
@@ -59,19 +60,24 @@ class ViewFeeds:
         call.result.set_result((Version(current, feed.latest.replaced), feed))
 
     def publish(self, busy: frozenset[NodeId]) -> None:
-        """Publish the reports since the last call, and any change of the busy nodes."""
-        self._may_be_outdated |= busy != self._busy
-        self._busy = busy
-        while self._reports.views.unpublished:
-            group, report = self._reports.views.unpublished.popitem()
+        """Publish the reports since the last call, and any change of the busy nodes or of an address."""
+        views = self._reports.views
+        self._may_be_outdated |= (busy, views.moves) != (self._busy, self._moves)
+        self._busy, self._moves = busy, views.moves
+        while views.unpublished:
+            group, report = views.unpublished.popitem()
             if (feed := self._feeds.get(group)) is not None:
-                feed.publish(report._replace(busy=busy))
+                feed.publish(self._updated(report))
         if self._may_be_outdated:
             self._may_be_outdated = False
             for group, feed in list(self._feeds.items()):
-                if feed.latest.report.busy == busy:
+                report = self._updated(old := feed.latest.report)
+                if (report.busy, report.addresses) == (old.busy, old.addresses):
                     continue
                 if group in self._reports.pending:  # a new reader may already have a newer view than the feed
                     self._may_be_outdated = True
                 else:
-                    feed.publish(feed.latest.report._replace(busy=busy))
+                    feed.publish(report)
+
+    def _updated(self, report: Report) -> Report:
+        return self._reports.with_addresses(report._replace(busy=self._busy))

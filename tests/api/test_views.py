@@ -52,6 +52,30 @@ async def test_unconverged_view_is_repeated_once_it_converges(network, autojump_
         assert (view.members, view.joined, view.converged) == ({"a"}, set(), True)
 
 
+async def test_addresses_follow_a_member_to_another_node_and_a_node_to_another_address(
+    network, autojump_clock
+):
+    async def member(stop):
+        async with gg.open_coordinator("b", bind="0.0.0.0:7946", seeds=HOSTS[:1]) as b:
+            await b.join_group("g", create=True)
+            await stop.wait()
+
+    async with open_on(0) as a, trio.open_nursery() as nursery:
+        nursery.start_soon(network.run, HOSTS[1], member, stop := trio.Event())
+        views = a.views("g", min_members=1)
+        first = await anext(views)
+        await trio.sleep(5)
+        network.move(HOSTS[1], "10.0.0.9")
+        while (view := await anext(views)).addresses == first.addresses:
+            pass
+        assert (view.addresses, view.joined, view.left) == ({"b": ("10.0.0.9", 7946)}, set(), set())
+        stop.set()
+        assert not (await anext(views)).addresses
+        await a.join_group("g", member_id="b")
+        assert (await anext(views)).addresses == {"b": a.node.address}
+        assert first.addresses == {"b": (HOSTS[1], 7946)}
+
+
 async def test_abandoned_stream_is_released(network, autojump_clock):
     async with open_on(0) as a:
         views = a.views("g")

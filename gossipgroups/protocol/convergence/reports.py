@@ -221,7 +221,8 @@ class Reports:
             self._emit_group(group, converged)
         elif isinstance(scope, str):
             if scope in self.views.followed:
-                self.views.add(scope, self.reported(scope), Report(self._views.copy(scope), converged), now)
+                report = self.with_addresses(Report(self._views.copy(scope), converged))
+                self.views.add(scope, self.reported(scope), report, now)
             self._emit_members(scope, self._views[scope], converged)
             self._lost.pop(scope, None)
         elif scope == ROOT:
@@ -235,7 +236,16 @@ class Reports:
     def current(self, group: str) -> Report:
         """Return a group's view, which may not have been reported yet."""
         records = self._state.with_displaced(group)
-        return Report(records, group not in self._since and group not in self._timed_out)
+        return self.with_addresses(Report(records, group not in self._since and group not in self._timed_out))
+
+    def with_addresses(self, report: Report) -> Report:
+        """Return a report with the latest addresses. A node that has been forgotten keeps its last one."""
+        nodes, node_ids = (
+            self._replica.nodes,
+            report.addresses or {record.node_id for record in report.records.values()},
+        )
+        latest = {node_id: nodes[node_id].address for node_id in node_ids if node_id in nodes}
+        return report._replace(addresses={**report.addresses, **latest})
 
     def forget(self, group: str) -> None:
         """Stop tracking a group that left the replica, first reporting its deletion if necessary."""

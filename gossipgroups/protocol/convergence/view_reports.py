@@ -13,7 +13,7 @@ from collections.abc import Container, Mapping
 from math import inf
 from typing import NamedTuple
 
-from gossipgroups.protocol.ids import NodeId
+from gossipgroups.protocol.ids import Address, NodeId
 from gossipgroups.protocol.registers import MembershipRegister, NodeRegister
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.live import LiveSet
@@ -33,6 +33,8 @@ class Report(NamedTuple):
     converged: bool
     busy: frozenset[NodeId] = frozenset()
     """The busy nodes, which the publisher adds."""
+    addresses: Mapping[NodeId, Address] = {}
+    """Those of the records' nodes."""
 
 
 class _Hold(NamedTuple):
@@ -54,6 +56,8 @@ class ViewReports:
         """The groups for which the application wants whole views as well as events."""
         self.unpublished: dict[str, Report] = {}
         """The latest report of each followed group that is due. Cleared by the caller."""
+        self.moves = 0
+        """How often a node has changed its address, which outdates reports without changing a group."""
 
     def node_changed(self, old: NodeRegister, new: NodeRegister, now: float) -> None:
         """Record a peer's refutation, if this change is one."""

@@ -50,6 +50,7 @@ class PeerLifecycle:
     ) -> None:
         """Handle a merged node register. `sender` is `None` if this node wrote it."""
         self.detector.connections.node_changed(old, new)
+        self.views.moves += old is not None and old.address != new.address
         if new.node_id == self.state.me:
             return
         was_suspect = old is not None and old.status is Status.SUSPECT
