@@ -125,7 +125,8 @@ def _flags(*, observes: bool, joins: bool) -> tuple[Command, ...]:
             "--advertise",
             metavar="HOST:PORT",
             hidden=not joins,  # queries ignore this and --preset, but still accept them
-            help="Address at which peers reach this node, if not the bound one (NAT, containers).",
+            help="Address at which peers reach this node, if not the bound one (NAT, containers)."
+            + ("" if observes else variable("advertise")),
         ),
         click.option(
             "--cluster",
@@ -191,7 +192,7 @@ def read_connection(url: str | None, flags: Mapping[str, Any], *, observes: bool
         given = _read_flags(flags)
         skipped = set(given)
         if observes:  # queries often share the environment of a node that already has that port
-            skipped.add("bind")
+            skipped |= {"bind", "advertise"}
         if context.params.get("alone"):
             skipped.add("seeds")
         if url is None:

@@ -15,7 +15,9 @@ from gossipgroups.logs import logger
 from gossipgroups.parsing import HIDDEN
 from gossipgroups.protocol.keys import looks_like_key
 
-VARIABLES = {name: f"GOSSIPGROUPS_{name.upper()}" for name in ("seeds", "bind", "cluster", "keys")}
+VARIABLES = {
+    name: f"GOSSIPGROUPS_{name.upper()}" for name in ("seeds", "bind", "advertise", "cluster", "keys")
+}
 """The variable for each setting."""
 _QUOTES = "\"'\u2018\u2019\u201c\u201d"
 
@@ -50,7 +52,7 @@ def _warn_about_unread_variables() -> None:
     """Warn about variables that look like settings. Others with the prefix may be the application's own."""
     from difflib import get_close_matches  # noqa: PLC0415 - most commands never get here
 
-    settings = {field.name.upper() for field in fields(Config)} | {"PRESET", "ADVERTISE", "URL"}
+    settings = {field.name.upper() for field in fields(Config)} | {"PRESET", "URL"}
     known = [name.upper() for name in VARIABLES]
     for variable in sorted(os.environ):
         prefix, _, name = variable.partition("_")

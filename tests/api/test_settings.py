@@ -126,6 +126,12 @@ def test_coordinator_without_url_joins_the_cluster_in_the_environment(key_file, 
     assert "GOSSIPGROUPS_KEYS" not in caplog.text
 
 
+def test_advertised_address_comes_from_the_environment(monkeypatch):
+    monkeypatch.setenv("GOSSIPGROUPS_ADVERTISE", "127.0.0.9")
+    with get_coordinator(seeds=()) as coordinator:
+        assert coordinator.node.address.host == "127.0.0.9"
+
+
 def test_url_ignores_the_environment_and_seeds_argument_overrides_it(monkeypatch):
     before = settings("gossip://")
     for name, value in (("seeds", "not!valid"), ("bind", ":1"), ("cluster", "blue")):
