@@ -5,7 +5,7 @@ import shutil
 from sphinx.application import Sphinx
 
 SECTIONS = {
-    "Start": "docs/install docs/groups docs/concepts docs/examples docs/comparison",
+    "Start": "docs/install docs/groups docs/calling docs/concepts docs/examples docs/comparison",
     "Build": "docs/jobs docs/messages docs/servers docs/tooz docs/tutorial",
     "Test": "docs/testing-pytest docs/testing docs/testing-threads docs/simulation",
     "Operate": "docs/deployment docs/kubernetes docs/configuration docs/security docs/troubleshooting",

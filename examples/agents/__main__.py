@@ -4,7 +4,7 @@
     python -m examples.agents
 
 This starts three local agents that review gossipgroups' own source files. `agent.py` implements an agent;
-`client.py` discovers agents and sends them tasks.
+`client.py` sends tasks to the agents. Both use the recipe in `examples/calling/recipe.py`.
 """
 
 from __future__ import annotations
@@ -57,8 +57,9 @@ async def main() -> None:
 
             tasks = [asyncio.create_task(client.ask("longest-function", source)) for source in sources]
             first = await next(asyncio.as_completed(tasks))
+            pending = len(client.clients.connections[first.agent].calls)
             processes[first.agent].kill()
-            print(f"{first.agent} was killed with {len(client.pending[first.agent])} of {len(tasks)} tasks")
+            print(f"{first.agent} was killed with {pending} of {len(tasks)} tasks")
 
             answers = await asyncio.gather(*tasks)
             done = Counter(answer.agent for answer in answers)
@@ -67,7 +68,7 @@ async def main() -> None:
             for process in processes.values():
                 process.terminate()
             for process in processes.values():
-                process.wait()
+                await asyncio.to_thread(process.wait)  # they wait for this coordinator to see them leave
 
 
 if __name__ == "__main__":

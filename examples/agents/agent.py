@@ -1,6 +1,6 @@
 """An A2A server that reviews Python files and registers itself in a group.
 
-Group membership shows that the agent is alive, and its capabilities advertise its URL, skills and load:
+Group membership shows that the agent is alive, and its capabilities advertise its port, skills and load:
 
     python -m examples.agents.agent gossip:///reviews reviewer-1 longest-function undocumented
 """
@@ -11,9 +11,8 @@ import argparse
 import ast
 import asyncio
 import socket
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
-from typing import Any
+from collections.abc import Callable
+from contextlib import suppress
 
 import uvicorn
 from a2a.helpers import new_text_message
@@ -26,7 +25,8 @@ from a2a.types import AgentCapabilities, AgentCard, AgentInterface, AgentSkill
 from a2a.utils.errors import UnsupportedOperationError
 from starlette.applications import Starlette
 
-from gossipgroups import BlockingCoordinator, get_coordinator
+from examples.calling.recipe import Server
+from gossipgroups import BlockingCoordinator, GroupNotCreated, MemberNotJoined, get_coordinator
 
 GROUP = "agents"
 REPORT_INTERVAL = 1.0
@@ -82,23 +82,18 @@ class Reviewer(AgentExecutor):
         raise UnsupportedOperationError
 
 
-async def report_tasks(
-    coordinator: BlockingCoordinator, reviewer: Reviewer, capabilities: dict[str, Any]
-) -> None:
+async def report_load(coordinator: BlockingCoordinator, server: Server, reviewer: Reviewer) -> None:
     """Publish the agent's task count whenever it changes."""
-    reported = 0
     while True:
         await asyncio.sleep(REPORT_INTERVAL)
-        if reviewer.tasks != reported:
-            reported = reviewer.tasks
-            await coordinator.update_capabilities(GROUP, {**capabilities, "tasks": reported})
+        if reviewer.tasks != server.capabilities["load"]:
+            server.capabilities["load"] = reviewer.tasks
+            with suppress(GroupNotCreated, MemberNotJoined):  # the agent is starting or stopping
+                await coordinator.update_capabilities(GROUP, server.capabilities)
 
 
-def serve(cluster: str, name: str, skills: list[str]) -> None:
-    """Run the agent until the process is terminated."""
-    # Listen before joining, so that the URL accepts connections as soon as it is advertised.
-    listener = socket.create_server(("127.0.0.1", 0))
-    url = f"http://127.0.0.1:{listener.getsockname()[1]}/"
+def create_app(name: str, url: str, skills: list[str], reviewer: Reviewer) -> Starlette:
+    """Return the A2A application."""
     card = AgentCard(
         name=name,
         description="Reviews Python files",
@@ -112,22 +107,21 @@ def serve(cluster: str, name: str, skills: list[str]) -> None:
             for skill in skills
         ],
     )
-    reviewer = Reviewer()
-
-    async def advertise(coordinator: BlockingCoordinator) -> None:
-        capabilities = {"url": url, "skills": skills, "tasks": 0}
-        await coordinator.join_group(GROUP, capabilities, create=True)
-        await report_tasks(coordinator, reviewer, capabilities)
-
-    @asynccontextmanager
-    async def membership(app: Starlette) -> AsyncIterator[None]:
-        async with get_coordinator(cluster, name, on_ready=advertise):
-            yield
-
     handler = DefaultRequestHandler(reviewer, InMemoryTaskStore(), card)
-    routes = [*create_agent_card_routes(card), *create_jsonrpc_routes(handler, "/")]
-    config = uvicorn.Config(Starlette(routes=routes, lifespan=membership), log_level="warning")
-    uvicorn.Server(config).run(sockets=[listener])
+    return Starlette(routes=[*create_agent_card_routes(card), *create_jsonrpc_routes(handler, "/")])
+
+
+async def serve(cluster: str, name: str, skills: list[str], host: str) -> None:
+    """Run the agent until the process is terminated."""
+    async with get_coordinator(cluster, name) as coordinator, asyncio.TaskGroup() as tasks:
+        listener = socket.create_server((host, 0))  # the agent card needs the port
+        url = f"http://{coordinator.node.address.host}:{listener.getsockname()[1]}/"
+        reviewer = Reviewer()
+        config = uvicorn.Config(create_app(name, url, skills, reviewer), log_level="warning")
+        server = Server(config, coordinator, GROUP, url=url, skills=skills, load=0)
+        reporting = tasks.create_task(report_load(coordinator, server, reviewer))
+        await server.serve([listener])
+        reporting.cancel()
 
 
 if __name__ == "__main__":
@@ -135,5 +129,7 @@ if __name__ == "__main__":
     parser.add_argument("cluster", help="cluster URL, such as gossip:///reviews")
     parser.add_argument("name", help="the name of the agent")
     parser.add_argument("skills", nargs="+", choices=SKILLS, help="skills to offer")
+    parser.add_argument("--host", default="127.0.0.1", help="where to listen; 0.0.0.0 for other machines")
     arguments = parser.parse_args()
-    serve(arguments.cluster, arguments.name, arguments.skills)
+    with suppress(KeyboardInterrupt):
+        asyncio.run(serve(arguments.cluster, arguments.name, arguments.skills, arguments.host))

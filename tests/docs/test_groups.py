@@ -1,6 +1,9 @@
-"""Follows the tutorial on groups in a real shell, and compares the output with the page."""
+"""Follows the tutorial and the recipe for calls in a real shell, and compares the output with the page."""
 
 import re
+import shutil
+
+import pytest
 
 from tests.docs.test_pages import ROOT, blocks_of, exchanges_of
 from tests.support.waiting import wait_until
@@ -12,8 +15,10 @@ def lines_of(output):
     return sorted(lines, key=lambda line: re.findall(r"^\[\w+\]", line))
 
 
-def test_commands_print_what_the_page_shows(shell, tmp_path):
+@pytest.mark.parametrize("page", ["groups.md", "calling.md"])
+def test_commands_print_what_the_page_shows(shell, tmp_path, page):
     folder, shown = tmp_path / "checkout", ""
+    shutil.copy(ROOT / "examples" / "calling" / "recipe.py", folder)
     # As in a terminal, each line must be one write, so that the lines of two agents cannot mix.
     (folder / "sitecustomize.py").write_text("import sys; sys.stdout.reconfigure(line_buffering=True)")
     shell('unset PYTHONUNBUFFERED; export PYTHONPATH="$PWD:$PYTHONPATH"')
@@ -22,7 +27,7 @@ def test_commands_print_what_the_page_shows(shell, tmp_path):
     def is_shown():
         return lines_of(printed()) == lines_of(shown)
 
-    for block in blocks_of(ROOT / "docs" / "groups.md"):
+    for block in blocks_of(ROOT / "docs" / page):
         if block.language == "python":
             (folder / block.code.split()[1]).write_text(block.code, "utf-8")
         else:

@@ -20,7 +20,10 @@ from tests.support.waiting import LIMIT
 
 ROOT = Path(__file__).parents[2]
 DOCUMENTS = sorted([ROOT / "README.md", ROOT / "CONTRIBUTING.md", *(ROOT / "docs").rglob("*.md")])
-WALKTHROUGHS = {ROOT / "README.md", ROOT / "docs" / "groups.md", ROOT / "docs" / "tutorial.md"}
+WALKTHROUGHS = {
+    ROOT / "README.md",
+    *(ROOT / "docs" / f"{name}.md" for name in ("groups", "calling", "tutorial")),
+}
 """Pages whose listings and console sessions depend on each other. Each has a test file that runs them."""
 
 _NOT_RUN = re.compile(r"<!-- not run: (?P<reason>\S.*?) *-->")
@@ -243,3 +246,8 @@ def test_every_example_is_in_the_index() -> None:
 def test_parser_finds_known_blocks() -> None:
     assert any(block.document.name == "testing.md" for block in PYTHON)
     assert any(command[:2] == ["gossipgroups", "demo"] for _, command in COMMANDS)
+
+
+def test_testing_page_quotes_the_example_of_calls() -> None:
+    (block,) = [block for block in PYTHON if "examples/calling/orders.py" in (block.skipped or "")]
+    assert block.code in (ROOT / "examples" / "calling" / "orders.py").read_text("utf-8")

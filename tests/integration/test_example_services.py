@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 import ast
-import asyncio
 import os
 import re
 import shlex
 import sys
 from pathlib import Path
 
-import httpx
 import pytest
 
-from gossipgroups import get_coordinator
 from tests.support.process import CAPTURED, spawned
 from tests.support.waiting import LIMIT, wait_until
 
@@ -71,40 +68,3 @@ def test_review_skills_return_expected_results() -> None:
     assert longest_function(source) == "3 c"
     assert undocumented(source) == "B"
     assert longest_function("") == "0 "
-
-
-@imports_a2a
-def test_task_goes_to_least_busy_agent_and_fails_over(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    from examples.agents.agent import GROUP
-    from examples.agents.client import AgentClient, Answer
-
-    async def send(self: AgentClient, url: str, skill: str, text: str) -> str:
-        if url == "idle":
-            sent.set()
-            await asyncio.Event().wait()  # like a lost machine, which never closes the connection
-        return text.upper()
-
-    async def main() -> None:
-        url = f"gossip:///agent-client-{os.getpid()}?preset=local"
-        async with (
-            httpx.AsyncClient() as http,
-            get_coordinator(url, "client") as coordinator,
-            get_coordinator(url, "busy") as busy,
-            get_coordinator(url, "idle") as idle,
-        ):
-            for agent, tasks in (busy, 3), (idle, 0):
-                capabilities = {"url": agent.member_id, "skills": ["shout"], "tasks": tasks}
-                await agent.join_group(GROUP, capabilities, create=True)
-            client = AgentClient(coordinator, http)
-            answer = asyncio.create_task(client.ask("shout", "text"))
-            await asyncio.wait_for(sent.wait(), LIMIT)
-            await idle.leave_group(GROUP)
-            assert await asyncio.wait_for(answer, LIMIT) == Answer("busy", "TEXT")
-            with pytest.raises(LookupError, match="whisper"):
-                await client.ask("whisper", "text")
-
-    sent = asyncio.Event()
-    monkeypatch.setattr(AgentClient, "_send", send)
-    asyncio.run(main())

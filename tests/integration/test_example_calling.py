@@ -1,0 +1,173 @@
+"""The recipe for calling members, with real uvicorn and httpx on simulated sockets."""
+
+import asyncio
+import os
+import sys
+from collections import Counter
+from contextlib import asynccontextmanager, nullcontext
+from pathlib import Path
+
+import anyio
+import httpx
+import pytest
+import uvicorn
+from starlette.responses import PlainTextResponse
+
+from examples.calling import orders
+from examples.calling.recipe import Clients, Server
+from gossipgroups import get_coordinator
+from gossipgroups.testing import BadLines, Busy, Crash, Partition, Schedule, Start, Stop, Wait
+from tests.support.process import run
+
+SERVERS = ("alpha", "beta")
+URL = "gossip://client/shop?bind=0.0.0.0:7946"
+
+
+@asynccontextmanager
+async def connect(host, port):
+    async with anyio.create_task_group(), orders.connect(host, port) as client:  # as in MCP's client
+        yield client
+
+
+def replies(*steps, attempts=1, seconds=30):
+    """Send two requests a second, each of which takes 3 s. Return their starts, durations and outcomes."""
+    results = []
+
+    async def send(clients):
+        started = (clock := asyncio.get_running_loop().time)()
+        try:
+            result = (
+                await clients.call(lambda member: member.client.get("/", timeout=None), attempts=attempts)
+            ).text
+        except Exception as error:
+            result = repr(error)
+        results.append((started - 5, clock() - started, result))
+
+    async def program(host):
+        async def app(scope, receive, send):
+            await asyncio.sleep(3)
+            await PlainTextResponse(host)(scope, receive, send)
+
+        async with get_coordinator(URL, host) as coordinator:
+            if host in SERVERS:
+                config = uvicorn.Config(app, host="0.0.0.0", port=0, log_config=None, lifespan="off")
+                await Server(config, coordinator, "agents").serve()
+                return
+            async with Clients(coordinator, "agents", connect, (httpx.TransportError,)) as clients:
+                async with asyncio.TaskGroup() as tasks:
+                    for _ in range(2 * (5 + seconds)):
+                        tasks.create_task(send(clients))
+                        await asyncio.sleep(0.5)
+                assert all(not connection.calls for connection in clients.connections.values())
+
+    Schedule(("client", *SERVERS), (*steps, Wait(seconds))).play(
+        program, backend="asyncio", sockets=True, within=10
+    )
+    assert len(results) == 2 * (5 + seconds)
+    return results
+
+
+def test_rolling_restart_on_a_slow_link_loses_no_request():
+    restarts = [step for host in SERVERS * 2 for step in (Stop(host), Start(host), Wait(7))]
+    served = Counter(result for _, _, result in replies(BadLines(latency=0.04), *restarts))
+    assert served.keys() == set(SERVERS)
+    assert min(served.values()) > 20
+
+
+@pytest.mark.parametrize("fault", [Crash("alpha"), Crash("alpha", silent=True), Busy("alpha")])
+def test_retries_avoid_a_faulty_member(fault):
+    results = replies(fault, Wait(12), attempts=2, seconds=12)
+    assert {result for _, _, result in results} == set(SERVERS)
+    assert max(duration for _, duration, _ in results) < (30 if isinstance(fault, Busy) else 10)
+    assert all(result == "beta" and duration < 3.1 for started, duration, result in results if started > 4)
+
+
+def test_clients_follow_capabilities_and_reconnect_to_a_slow_server():
+    attempts, closed = [], []
+
+    @asynccontextmanager
+    async def connect(host, port):
+        attempts.append((host, port))
+        if len(attempts) < 3:
+            raise ConnectionRefusedError
+        yield port
+        closed.append(port)
+
+    async def program(host):
+        async with get_coordinator(URL, host) as coordinator:
+            clients = Clients(coordinator, "g", connect, (), timeout=5)
+
+            def call(seconds=0):
+                return clients.call(
+                    lambda member: asyncio.sleep(seconds, member.client), lambda _, each: each["on"]
+                )
+
+            await coordinator.join_group("g", {"port": 1, "on": True}, create=True)
+            assert await call() == 1
+            await coordinator.update_capabilities("g", {"port": 1, "on": False})
+            with pytest.raises(LookupError):
+                await asyncio.sleep(0.1), await call()
+            await coordinator.update_capabilities("g", {"port": 1, "on": True})
+            open_call = asyncio.create_task(call(3))
+            await asyncio.sleep(1)
+            await coordinator.update_capabilities("g", {"port": 2, "on": True})
+            await asyncio.sleep(1)
+            assert (await call(), [*closed], await open_call) == (2, [], 1)
+            await asyncio.sleep(1)
+        await asyncio.sleep(1)
+        assert asyncio.all_tasks() == {asyncio.current_task()}
+
+    Schedule(("client",)).play(program, backend="asyncio", within=30)
+    assert (attempts, closed) == ([("10.0.0.1", 1)] * 3 + [("10.0.0.1", 2)], [1, 2])
+
+
+def test_calls_go_to_the_least_loaded_member():
+    async def program(host):
+        async with (
+            get_coordinator(URL, host) as coordinator,
+            Clients(coordinator, "g", lambda host, port: nullcontext(), ()) as clients,
+        ):
+            for name, load in (("idle", 0), ("loaded", 3)):
+                await coordinator.join_group("g", {"port": 1, "load": load}, member_id=name, create=True)
+            await coordinator.join_group("g", "no server")
+            await asyncio.sleep(1)
+            calls = [clients.call(lambda member: asyncio.sleep(1, member.name)) for _ in range(4)]
+            names.extend(await asyncio.gather(*calls))
+
+    names = []
+    Schedule(("client",)).play(program, backend="asyncio", within=1)
+    assert names == ["idle", "idle", "idle", "loaded"]
+
+
+def test_only_the_defect_records_a_retry_twice(caplog):
+    schedule = Schedule(orders.HOSTS, (Partition(frozenset({"alpha"})), Wait(5), Crash("beta")))
+    orders.play(schedule)
+    assert "Killed" not in caplog.text
+    with pytest.raises(AssertionError, match="recorded_twice"):
+        orders.play(schedule, has_defect=True)
+
+
+TRACE = """
+import logging
+from examples.calling import orders
+from gossipgroups.testing import *
+logging.root.addHandler(logging.NullHandler())
+orders.Database.record = lambda self, order: print(orders.time.time())
+orders.play(Schedule(orders.HOSTS, (BadLines(0.1, 0.02), Wait(3), Stop("alpha"), Start("alpha"), Wait(5)), 7))
+"""
+
+
+@pytest.mark.long
+def test_seed_gives_the_same_run_in_every_process():
+    first, second = (
+        run(
+            [sys.executable, "-c", TRACE],
+            cwd=Path(__file__).parents[2],
+            env=os.environ | {"PYTHONHASHSEED": seed},
+            capture_output=True,
+            check=True,
+        ).stdout
+        for seed in "12"
+    )
+    assert first == second
+    assert len(first.split()) > 80
