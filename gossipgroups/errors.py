@@ -7,13 +7,18 @@ an incoming datagram can cause, and the node handles it internally.
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from enum import Enum
+from functools import wraps
 from numbers import Number
 from reprlib import Repr
 from types import NoneType
-from typing import Any, Literal, cast
+from typing import Any, Literal, ParamSpec, TypeVar, cast
 
 from gossipgroups.introspection import name_of
+
+P = ParamSpec("P")
+T = TypeVar("T")
 
 MAX_NAMES_SHOWN = 8
 """Maximum number of names listed in a message."""
@@ -93,6 +98,21 @@ def shortened(value: object) -> str:
     """Return a `repr` of bounded length and depth for a message. The application's objects are only named."""
     text = _BoundedRepr().repr(value)
     return text if len(text) <= MAX_REPR_LENGTH else text[: MAX_REPR_LENGTH - 3] + "..."
+
+
+def hides_variables(function: Callable[P, T]) -> Callable[P, T]:
+    """Remove a function's frames from our errors, because error trackers upload their variables."""
+
+    @wraps(function)
+    def call(*args: P.args, **kwargs: P.kwargs) -> T:
+        try:
+            return function(*args, **kwargs)
+        except GossipError as error:
+            del args, kwargs
+            error.__context__ = error.__cause__ = None
+            raise error.with_traceback(None)  # noqa: B904 - it is the same error
+
+    return call
 
 
 def first_exception(error: BaseException) -> BaseException:
@@ -196,16 +216,26 @@ class WatchCallbackNotFound(GossipError):
 
 
 class SeedsUnreachable(GossipError):
-    """No seed responded in time or, if `received` counts any records, its state arrived only in part."""
+    """No seed responded in time with a known key or, if `received` is not 0, only part of its state did."""
 
     def __init__(
-        self, seeds: tuple[str, ...], seconds: float, bound: str = "", *, received: int = 0, hint: str = ""
+        self,
+        seeds: tuple[str, ...],
+        seconds: float,
+        bound: str = "",
+        *,
+        received: int = 0,
+        hint: str = "",
+        key: str = "",
     ) -> None:
         advice = hint or "raise join_timeout, or check the seed's load and the link's packet loss"
         super().__init__(
             f"cannot fetch the cluster's whole state from {', '.join(seeds)} within {seconds:g} s: got "
             f"{received:,} record(s); {advice}"
             if received
+            else f"cannot join through {', '.join(seeds)}: a node answers with key {key}, which this one "
+            "lacks; give it the cluster's current keys"
+            if key
             else f"no answer within {seconds:g} s from any seed ({', '.join(seeds)}){hint}; check that a "
             "seed is running with the same cluster name and keys and that UDP is not blocked, or set "
             "start_alone to start anyway"

@@ -15,6 +15,7 @@ from gossipgroups.discovery.url import Endpoint, SeedList, parse_advertise, pars
 from gossipgroups.errors import (
     InvalidValue,
     LimitExceeded,
+    hides_variables,
     shortened,
 )
 from gossipgroups.parsing import parse_boolean, parse_timeout, quoted
@@ -33,6 +34,7 @@ MAX_RECIPIENTS = MAX_LIVE
 """No cluster has more nodes."""
 
 
+@hides_variables
 def check_settings(  # noqa: PLR0913  (only one is positional)
     member_id: Name,
     *,

@@ -9,7 +9,7 @@ from contextvars import ContextVar
 from dataclasses import fields
 
 from gossipgroups.config import Config
-from gossipgroups.discovery.url import parse_url
+from gossipgroups.discovery.url import parse_url, shown_cluster
 from gossipgroups.errors import InvalidValue, LimitExceeded
 from gossipgroups.logs import logger
 from gossipgroups.parsing import HIDDEN
@@ -89,7 +89,7 @@ def warn_about_cluster_name(cluster: str) -> None:
     elif "=" in cluster.partition("&")[2]:
         logger.warning(
             "cluster name %(cluster)r appears to contain a URL option; separate the first one with '?'",
-            cluster=cluster.partition("=")[0] + "=…",  # the value may be a key
+            cluster=shown_cluster(cluster),
         )
 
 

@@ -7,13 +7,16 @@ Errors identify the file or variable, and never reveal its contents.
 from __future__ import annotations
 
 import codecs
+import errno
 import os
+import re
 import stat
 import tempfile
 from contextlib import suppress
+from hashlib import blake2b
 from pathlib import Path
 
-from gossipgroups.errors import InvalidValue, LimitExceeded
+from gossipgroups.errors import InvalidValue, LimitExceeded, hides_variables
 from gossipgroups.logs import logger
 from gossipgroups.protocol.keys import KeyRing, looks_like_key
 
@@ -27,6 +30,7 @@ _OTHERS = {0o000: "", 0o004: "read", 0o002: "changed", 0o006: "read and changed"
 """Descriptions of the permission bits for other users."""
 # O_NONBLOCK stops `open` from hanging on a FIFO. Windows has no FIFOs.
 _READ_FLAGS = os.O_RDONLY | getattr(os, "O_NONBLOCK", 0) | getattr(os, "O_BINARY", 0)
+_KEY = re.compile(r"[A-Za-z0-9+/]{43}=")
 FILE_BYTES = 65_536
 """Size limit for a key file. Real ones are far smaller."""
 
@@ -34,35 +38,34 @@ FILE_BYTES = 65_536
 class KeyFile:
     """A file with one key per line, the first of which encrypts. Coordinators reload it when it changes."""
 
+    @hides_variables
     def __init__(self, path: str | os.PathLike[str]) -> None:
         expanded = _expand_home(os.fspath(path))
         if looks_like_key(os.fspath(path)) and not expanded.exists():
             raise InvalidValue(LITERAL_KEY_ERROR)
         self.path: Path = expanded.absolute()
-        self._seen: tuple[int, int, int] | None = None
+        self._seen = b""
+        """A hash of the contents. A tool may keep a file's time, and `keys use` keeps its size."""
         self._warned = False
 
+    @hides_variables
     def read(self) -> KeyRing:
         """Read the keys. Raises `InvalidValue`, with the path in its message."""
-        status, content = self._read()
-        self._check_mode(status)
-        ring = _parse(f"key file {str(self.path)!r}", content)
-        self._seen = _stamp(status)
-        return ring
+        return self._load(self._read())
 
+    @hides_variables
     def changed(self) -> KeyRing | None:
         """Read the keys if the file has changed since it was last read, otherwise return `None`.
 
         Raises `InvalidValue`.
         """
-        try:
-            status = self.path.stat()
-            if _stamp(status) == self._seen:
-                self._check_mode(status)
-                return None
-        except (OSError, ValueError):
-            pass  # `read` raises a descriptive error
-        return self.read()
+        content = self._read()
+        return None if blake2b(content).digest() == self._seen else self._load(content)
+
+    def _load(self, content: bytes) -> KeyRing:
+        ring = _parse(f"key file {str(self.path)!r}", content)
+        self._seen = blake2b(content).digest()
+        return ring
 
     def _check_mode(self, status: os.stat_result) -> None:
         others = _OTHERS[stat.S_IMODE(status.st_mode) & 0o006]
@@ -75,14 +78,15 @@ class KeyFile:
                 mode=others,
             )
 
-    def _read(self) -> tuple[os.stat_result, bytes]:
+    def _read(self) -> bytes:
         try:
             descriptor = os.open(self.path, _READ_FLAGS)
             try:
                 status = os.fstat(descriptor)
                 if stat.S_ISREG(status.st_mode):
+                    self._check_mode(status)
                     with open(descriptor, "rb", closefd=False) as file:
-                        return status, file.read(FILE_BYTES + 1)
+                        return file.read(FILE_BYTES + 1)
             finally:
                 os.close(descriptor)
         except (OSError, ValueError) as error:
@@ -93,8 +97,8 @@ class KeyFile:
     def write(self, ring: KeyRing, *, new: bool = False) -> None:
         """Atomically replace the file's contents with the keys in `ring`, discarding comments.
 
-        A new file is readable only by its owner; an existing file keeps its owner and mode. With `new`, the
-        file must not exist yet. Raises `InvalidValue`.
+        A new file is readable only by its owner; an existing file keeps its owner, mode and ACL. With `new`,
+        the file must not exist yet. Raises `InvalidValue`.
         """
         try:
             target = self.path.resolve()
@@ -106,6 +110,7 @@ class KeyFile:
                         existing = target.stat()
                         os.fchmod(descriptor, stat.S_IMODE(existing.st_mode))
                         os.fchown(descriptor, existing.st_uid, existing.st_gid)
+                        _copy_access_list(target, descriptor)
                     file.write(ring.text)
                     file.flush()
                     os.fsync(descriptor)
@@ -127,6 +132,7 @@ class KeyFile:
 KeySource = KeyRing | KeyFile
 
 
+@hides_variables
 def find_keys(source: KeySource | str | os.PathLike[str]) -> KeySource:
     """Resolve a `keys` argument to a key ring or key file. Raises `InvalidValue`.
 
@@ -170,9 +176,18 @@ def _parse(origin: str, content: bytes) -> KeyRing:
     if len(content) > FILE_BYTES:
         raise InvalidValue(f"{origin} has more than {FILE_BYTES} bytes, which is too large for a key file")
     try:
-        return KeyRing.parse(_decode(content))
+        ring = KeyRing.parse(text := _decode(content))
     except (InvalidValue, LimitExceeded) as error:
         raise InvalidValue(f"{origin}: {error}") from None
+    for number, line in enumerate(text.splitlines(), 1):
+        # A file that earlier releases read must still open, and the comment may name a retired key.
+        if not line.lstrip().startswith("#") and not all(key in ring.text for key in _KEY.findall(line)):
+            logger.warning(
+                "%(origin)s: a key in the comment of line %(line)d is ignored; put each key on its own line",
+                origin=origin,
+                line=number,
+            )
+    return ring
 
 
 def _decode(content: bytes) -> str:
@@ -182,5 +197,18 @@ def _decode(content: bytes) -> str:
     return content.decode("utf-8-sig", "replace")
 
 
-def _stamp(status: os.stat_result) -> tuple[int, int, int]:
-    return (status.st_ino, status.st_mtime_ns, status.st_size)
+def _copy_access_list(source: Path, descriptor: int) -> None:
+    """On Linux, give a new file the ACL of `source`, instead of the default one of its directory."""
+    if not hasattr(os, "listxattr"):
+        return
+    try:
+        wanted, inherited = os.listxattr(source), os.listxattr(descriptor)
+    except OSError as error:
+        if error.errno == errno.ENOTSUP:
+            return
+        raise
+    for name in ("system.posix_acl_access", "system.nfs4_acl"):
+        if name in wanted:
+            os.setxattr(descriptor, name, os.getxattr(source, name))
+        elif name in inherited:
+            os.removexattr(descriptor, name)

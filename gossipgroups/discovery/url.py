@@ -16,9 +16,10 @@ from typing import Any, TypeVar
 from urllib.parse import parse_qsl, quote, unquote, urlencode
 
 from gossipgroups.config import PRESETS, Config
-from gossipgroups.errors import InvalidValue, LimitExceeded, without_password
+from gossipgroups.errors import InvalidValue, LimitExceeded, hides_variables, without_password
 from gossipgroups.parsing import (
     CONFIG_FIELDS,
+    HIDDEN,
     parse_boolean,
     parse_overrides,
     parse_preset,
@@ -249,6 +250,15 @@ class GossipUrl:
             "advertise, preset, join_timeout, start_alone, keys and the fields of Config"
         )
 
+    def __repr__(self) -> str:
+        # A misplaced or unknown option may have a password.
+        shown = vars(self) | {
+            "cluster": shown_cluster(self.cluster),
+            "options": dict.fromkeys(self.options, HIDDEN),
+        }
+        del shown["redacted"]
+        return f"GossipUrl({', '.join(f'{name}={value!r}' for name, value in shown.items())})"
+
     def __str__(self) -> str:
         query = {"bind": self.bind, "preset": self.preset, "join_timeout": repr(self.join_timeout)}
         if self.advertise is not None:
@@ -266,6 +276,7 @@ class GossipUrl:
         )
 
 
+@hides_variables
 def parse_url(text: str, overrides: Mapping[str, object] = MappingProxyType({})) -> GossipUrl:
     """Parse a `gossip://` URL. `overrides` replace its "seeds", its "cluster" or any of the `OPTIONS`.
 
@@ -298,6 +309,12 @@ def _redacted_error(redacted: str) -> InvalidValue:
         f"invalid URL {redacted!r}, whose rest may contain a password; remove any login or password, or move "
         f"it to the tooz driver's option 'locks', and write other at signs as %40; expected {_FORM}"
     )
+
+
+def shown_cluster(cluster: str) -> str:
+    """Return a cluster name without the value of any URL option that has slipped into it."""
+    option = re.search("&[^=]*=", cluster)
+    return without_password(cluster) if option is None else f"{cluster[: option.end()]}…"
 
 
 def cluster_hint(seeds: tuple[str, ...], cluster: str) -> str:

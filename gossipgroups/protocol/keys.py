@@ -18,7 +18,7 @@ from hashlib import blake2b
 from typing import NoReturn
 from urllib.parse import unquote
 
-from gossipgroups.errors import InvalidValue, KeyInUse, LimitExceeded, UnknownKey
+from gossipgroups.errors import InvalidValue, KeyInUse, LimitExceeded, UnknownKey, hides_variables
 
 KEY_BYTES = 32
 KEY_ID_BYTES = 2
@@ -29,6 +29,10 @@ MAX_KEYS = 8
 _TEXT = re.compile(r"[A-Za-z0-9+/]{40,44}={0,2}")
 _DELIMITERS = [re.compile(marks) for marks in (r"[\s#]+", r"[\s#:,;@?&'\"()=]+", r"[\s#:,;@?&'\"()=/]+")]
 """Delimiters that may surround a key. Some also occur in base64, so each set is tried separately."""
+_FOLDED = re.compile(
+    r" ([0-9a-f]{4}|not encrypted)(?:[\s,]|\\[rn])*+((?:[A-Za-z0-9+/]{43}=|plain)\s*(?:#.*)?)"
+)
+"""The comment that `KeyRing.text` writes, and a further line whose line break was lost or escaped."""
 _ID = re.compile(f"[0-9a-f]{{{2 * KEY_ID_BYTES}}}")
 
 Entropy = Callable[[int], bytes]
@@ -40,6 +44,7 @@ class Key:
 
     __slots__ = ("_secret", "id", "packed_id")
 
+    @hides_variables
     def __init__(self, secret: bytes) -> None:
         if type(secret) is not bytes or len(secret) != KEY_BYTES:
             size = f"{len(secret)} bytes" if isinstance(secret, bytes) else type(secret).__name__
@@ -56,6 +61,7 @@ class Key:
         return cls.generate(entropy) if key.packed_id == PLAIN.packed_id else key
 
     @classmethod
+    @hides_variables
     def parse(cls, text: str) -> Key:
         """Parse a base64-encoded key, or the word `plain` for `PLAIN`.
 
@@ -139,6 +145,7 @@ class KeyRing:
             raise InvalidValue(f"two keys have the id {duplicate}; remove or regenerate one of them")
 
     @classmethod
+    @hides_variables
     def parse(cls, text: str) -> KeyRing:
         """Parse a key file: one key per line, primary key first, with `#` starting a comment.
 
@@ -146,11 +153,16 @@ class KeyRing:
         """
         keys = []
         for number, line in enumerate(text.splitlines(), 1):
-            if bare := line.partition("#")[0].strip():
+            bare, _, comment = line.partition("#")
+            while bare.strip():
                 try:
                     keys.append(Key.parse(bare))
                 except InvalidValue as error:
                     raise InvalidValue(f"line {number}: {error}") from None
+                folded = _FOLDED.fullmatch(comment)
+                bare, _, comment = (folded[2] if folded and folded[1] == _label(keys[-1]) else "").partition(
+                    "#"
+                )
         return cls(keys)
 
     @property
@@ -171,7 +183,7 @@ class KeyRing:
     @property
     def text(self) -> str:
         """The ring in key file format."""
-        return "".join(f"{key.text}  # {'not encrypted' if key is PLAIN else key.id}\n" for key in self.keys)
+        return "".join(f"{key.text}  # {_label(key)}\n" for key in self.keys)
 
     def add(self, key: Key) -> KeyRing:
         """Return a ring with `key` added for decryption only, or this ring if it already has the key."""
@@ -204,6 +216,10 @@ class KeyRing:
 
     def __hash__(self) -> int:
         return hash(self.keys)
+
+
+def _label(key: Key) -> str:
+    return "not encrypted" if key is PLAIN else key.id
 
 
 def check_key_id(key_id: str) -> str:
