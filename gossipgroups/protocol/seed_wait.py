@@ -42,6 +42,9 @@ class SeedWait:
         """Whether a seed, which may have the state, is still being resolved."""
         self.requires_seed: bool = False
         """Whether the node sends only to its seeds until one replies."""
+        self.missing_key: str = ""
+        """The id of a key that this node lacks, and with which a peer has recently answered it."""
+        self._missing_until = inf
         self.hops: int = 0
         self.deadline: float = inf
         """When `update` must be called even if no datagram arrives."""
@@ -50,11 +53,17 @@ class SeedWait:
         """Stop waiting, permanently."""
         self._start.on(Input.WAIT_ENDED)
         self.deadline = inf
-        self._joining, self.requires_seed = {}, False
+        self._joining, self.requires_seed, self.missing_key = {}, False, ""
 
     def extend_wait(self) -> None:
         """Restart the wait, because a seed is still sending registers."""
         self._waiting_since = inf
+
+    def on_missing_key(self, key_id: str, until: float) -> None:
+        """Rule out a cold start until this time, because a cluster exists that this node cannot read."""
+        if self._start.is_waiting:
+            self.missing_key, self._missing_until = key_id, until
+            self.extend_wait()
 
     def on_ack(self, seed: Peer, hops: int | None) -> None:
         """Record the hop count in a seed's ack, or `None` if the ack was unmarked."""
@@ -70,7 +79,9 @@ class SeedWait:
 
         `seeds` excludes this node and closed ports. `answered` are the seeds that have sent any reply.
         """
-        if not (is_seed or self._joining):
+        if now >= self._missing_until:
+            self.missing_key = ""
+        if self.missing_key or not (is_seed or self._joining):
             self.hops, self.deadline = 0, inf
             return []
         self._waiting_since = min(self._waiting_since, now)

@@ -13,6 +13,7 @@ from math import inf
 
 import trio
 
+from gossipgroups.discovery.url import shown_cluster
 from gossipgroups.errors import CoordinatorClosed, GossipError, InvalidValue, LimitExceeded
 from gossipgroups.logs import logger, report_error
 from gossipgroups.protocol.groups.rules import Join, LeaveAll
@@ -40,6 +41,7 @@ from gossipgroups.runtime.loop_watchdog import LoopWatchdog
 from gossipgroups.runtime.node_log import LateLog, LimitLog, StallLog, are_findings_wanted
 from gossipgroups.runtime.publisher import Publisher
 from gossipgroups.runtime.rejoin import Rejoiner
+from gossipgroups.runtime.split_log import SplitLog
 from gossipgroups.runtime.view_feed import FollowGroup
 from gossipgroups.transport.tcp.interface import TcpTransport
 from gossipgroups.transport.turns import SLACK, turns_of
@@ -84,6 +86,7 @@ class NodeDriver:
         self._wall_time = wall_time
         self._turns = turns_of(datagrams, self._turn, SLACK * settings.config.probe_period)
         self._drop_log = DropLog(settings.name, node.state, node.stats)
+        self._split_log = SplitLog(settings.name, node)
         self._limit_log = LimitLog(settings.name)
         self._late_log = LateLog(settings.name)
         self._stall_log = StallLog(settings.name, settings.config)
@@ -117,7 +120,7 @@ class NodeDriver:
             coordinator=name,
             address=own.address,
             node_id=own.node_id,
-            cluster=self._settings.cluster,
+            cluster=shown_cluster(self._settings.cluster),
         )
         self._warn_if_plaintext()
         if self._settings.on_ready is None:  # otherwise the lease begins at the join
@@ -137,11 +140,12 @@ class NodeDriver:
             self._node.seek(addresses, trio.current_time())
             self._turns.run_guarded()
 
-    def use_keys(self, keys: KeyRing) -> None:
-        """Replace the node's key ring."""
-        self._node.use_keys(keys, trio.current_time())
+    def use_keys(self, keys: KeyRing, *, waits_for_peers: bool = True) -> KeyRing | None:
+        """Replace the node's key ring, and return it with the key that is in use first."""
+        self._node.use_keys(keys, trio.current_time(), waits_for_peers=waits_for_peers)
         self._turns.run_guarded()
         self._warn_if_plaintext()
+        return self._node.keys
 
     def _warn_if_plaintext(self) -> None:
         """Warn if a node with keys still accepts plaintext."""
@@ -240,7 +244,11 @@ class NodeDriver:
         try:
             if self._node.keys is None:
                 raise InvalidValue("this coordinator was started without keys; start it with keys=…")
-            self.use_keys(call.change(self._node.keys, self._handle.snapshot))
+            preferred = self._node.key_choice.preferred
+            keys = call.change(preferred or self._node.keys, self._handle.snapshot)
+            self.use_keys(
+                keys, waits_for_peers=preferred is not None if call.force is None else not call.force
+            )
             call.result.set_result(None)
         except GossipError as error:
             call.fail(error)
@@ -324,9 +332,11 @@ class NodeDriver:
                 break
         for address, quoted in datagrams.refused():
             node.refused(address, quoted, now)
+            self._split_log.on_refused(address, now)
         if self._connections is not None:
             self._read_connections(self._connections, now)
         node.tick(now, self._turns.lag)
+        self._split_log.check_keys(now)
         if self._address_finder is not None and not self._is_stopping:
             self._check_own_address(self._address_finder, now)
         # Our datagrams may acknowledge a change, so it must be visible to the application first.

@@ -14,14 +14,17 @@ from gossipgroups.protocol.state import State
 from gossipgroups.protocol.stats import Stats
 from gossipgroups.protocol.token_bucket import TokenBucket
 from gossipgroups.protocol.wire.header import unpack_header
-from gossipgroups.protocol.wire.seal import quoted_header
+from gossipgroups.protocol.wire.seal import quoted_header, quoted_key_id
 
 DROP_ADVICE = {
     "not sealed": (
         "it is not encrypted, but this node has keys; start the sender with the key file, or stop it"
     ),
     "sealed": "it is encrypted, but this node has no keys; start this node with the cluster's key file",
-    "unknown key": "it is encrypted with an unknown key; add the key here, or remove it from the sender",
+    "unknown key": (
+        "it is encrypted with an unknown key (%(key)s), so the sender is in a separate cluster; add the key "
+        "here, or give the sender the current keys"
+    ),
     "forged": "it failed authentication: it is forged, or the sender has a different cluster name",
     "cluster or checksum": (
         "it belongs to another cluster, or is corrupt. If the nodes should form one cluster, give all nodes "
@@ -32,15 +35,14 @@ DROP_ADVICE = {
         "sender. If two processes share a node id (a running machine was cloned), restart the sender"
     ),
     REPLAYED: (
-        "it was replayed from a different address. If two processes share a node id (a running machine was "
-        "cloned), restart the sender"
+        "it was replayed. If a running machine was cloned or restored from a snapshot, restart the sender"
     ),
     "version": "it uses a different protocol version, or comes from another program",
 }
 """The explanation and remedy for each drop reason that is logged."""
 PERSISTENT_COUNT, PERSISTENT_WINDOW = 30, 60.0
-"""Number of `elsewhere` drops from one source, and the window in seconds, that indicate a misconfiguration. A
-node that moved or is behind NAT causes only a few before peers learn its address."""
+"""Number of `elsewhere` or `replayed` drops from one source, and the window in seconds, that indicate a
+misconfiguration. A node that moved or is behind NAT causes only a few before peers learn its address."""
 MAX_UNKNOWN_HOSTS = 64
 """Limit on tracked (reason, host) pairs for hosts without a known node."""
 MAX_KNOWN_HOSTS = 1024
@@ -85,9 +87,10 @@ class DropLog:
         if reason not in DROP_ADVICE:
             return
         sender = self._sender(datagram_untrusted) if reason in (ELSEWHERE, REPLAYED) else None
-        if reason == REPLAYED and (sender is None or sender.address == source):
-            return  # from the sender's own address, so probably duplicated by the network
-        if reason == ELSEWHERE and not self._is_persistent(source, now):
+        is_from_sender = reason == REPLAYED and sender is not None and sender.address == source
+        if reason == REPLAYED and (sender is None or (is_from_sender and sender.status.live)):
+            return  # probably duplicated by the network
+        if (reason == ELSEWHERE or is_from_sender) and not self._is_persistent(source, now):
             return
         count = self._stats.refused[reason]
         if self._is_new(reason, source.host, now) or count == 10 ** (len(str(count)) - 1):
@@ -101,6 +104,7 @@ class DropLog:
                 node=None if sender is None else sender.name,
                 node_id=None if sender is None else sender.node_id,
                 reason=reason,
+                key=quoted_key_id(datagram_untrusted) if reason == "unknown key" else None,
             )
 
     def _sender(self, datagram_untrusted: bytes) -> NodeRegister | None:

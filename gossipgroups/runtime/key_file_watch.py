@@ -1,7 +1,7 @@
 """Reloads a coordinator's key file when it changes.
 
-If the file is unreadable or empty, the node keeps its current keys and logs one warning. A premature key
-rotation step is still applied, with a warning that lists the nodes it cuts off.
+If the file is unreadable or empty, the node keeps its current keys and logs one warning. The switch to a new
+first key waits for the peers. A premature removal is applied, with a warning that names whom it cuts off.
 """
 
 from __future__ import annotations
@@ -27,10 +27,10 @@ async def follow_keys(
     file: KeyFile,
     known: KeyRing | None,
     name: str,
-    use: Callable[[KeyRing], None],
+    use: Callable[[KeyRing], KeyRing | None],
     get_snapshot: Callable[[], Snapshot],
 ) -> None:
-    """Call `use` with the new keys whenever `file` changes.
+    """Call `use` with the new keys whenever `file` changes. It may return them in the order of their use.
 
     `known` is the initial key ring, and `name` identifies the coordinator in the log.
     """
@@ -62,7 +62,7 @@ async def _apply_changes(
     read: Callable[[], Awaitable[KeyRing | None]],
     known: KeyRing | None,
     name: str,
-    use: Callable[[KeyRing], None],
+    use: Callable[[KeyRing], KeyRing | None],
     get_snapshot: Callable[[], Snapshot],
 ) -> None:
     last_error = ""
@@ -72,7 +72,7 @@ async def _apply_changes(
         try:
             pending = await read() or pending
             if (ring := pending) is not None:
-                use(ring)
+                ring = use(ring) or ring
             pending = None
         except Exception as error:  # including thread exhaustion: the coordinator must keep running
             if str(error) != last_error:

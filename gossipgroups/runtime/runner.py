@@ -128,10 +128,7 @@ class NodeRunner:
         resolved.set()
         self._join_by = trio.current_time() + settings.join_timeout
         if settings.waits_for_seeds:
-            nursery.start_soon(warn_while_waiting, handle, self._seeds, self._found, self._has_answer)
-
-    def _has_answer(self) -> bool:
-        return self._node is not None and self._node.has_seed_replied
+            nursery.start_soon(warn_while_waiting, handle, self._seeds, self._found, lambda: self._node)
 
     def _start_tasks(self, nursery: trio.Nursery, driver: NodeDriver) -> None:
         handle, settings = self._handle, self._settings
@@ -193,6 +190,8 @@ class NodeRunner:
             listener_port=0 if connections is None else connections.port,
             is_listener_marked=connections is not None and connections.is_marked,
         )
+        if self._keys is not None:
+            node.use_keys(self._keys, now, waits_for_peers=True)
         node.tcp.on_error = self._tcp_errors.report
         self._handle.stats = node.stats
         self._handle.node_id = node.node_id

@@ -10,6 +10,7 @@ from gossipgroups.protocol.contacts import Contacts
 from gossipgroups.protocol.convergence.roll_call import RollCall
 from gossipgroups.protocol.convergence.view_reports import ViewReports
 from gossipgroups.protocol.ids import NodeId
+from gossipgroups.protocol.key_choice import KeyChoice
 from gossipgroups.protocol.receiving.filter import DatagramFilter
 from gossipgroups.protocol.registers import (
     NodeRegister,
@@ -35,6 +36,7 @@ class PeerLifecycle:
     datagram_filter: DatagramFilter
     roll_call: RollCall
     views: ViewReports
+    keys: KeyChoice
     stats: Stats
     config: Config
 
@@ -53,6 +55,7 @@ class PeerLifecycle:
         self.views.moves += old is not None and old.address != new.address
         if new.node_id == self.state.me:
             return
+        self.keys.node_changed(old, new)
         was_suspect = old is not None and old.status is Status.SUSPECT
         self.stats.suspicions += new.status is Status.SUSPECT and not was_suspect
         if was_suspect or new.status is not Status.ALIVE:
@@ -70,6 +73,7 @@ class PeerLifecycle:
         left = register.become(Status.LEFT)
         self.detector.connections.node_changed(register, left)
         self.detector.status_changed(left, now)
+        self.keys.node_changed(register, left)
         self.expired(register.node_id)
 
     def expired(self, node_id: NodeId) -> None:

@@ -16,7 +16,7 @@ from gossipgroups.protocol.ids import Address, NodeId, Peer
 from gossipgroups.protocol.wire.codec import ARRAY_BYTES, pack_payload
 from gossipgroups.protocol.wire.header import pack_header
 from gossipgroups.protocol.wire.messages import MAX_SECTIONS
-from gossipgroups.protocol.wire.seal import SEAL_BYTES, Seal
+from gossipgroups.protocol.wire.seal import SEAL_BYTES, KeyedSeal, Seal
 
 SHORT_ARRAY, ARRAY_GROWTH = 15, 2
 """Above `SHORT_ARRAY` sections, the msgpack array header grows by `ARRAY_GROWTH` bytes."""
@@ -86,11 +86,17 @@ class Outbox:
         packet.sections.append(section)
         packet.room -= len(section)
 
-    def add_sealed(self, seal: Seal, peer: Peer, section: bytes) -> None:
-        """Queue a packed section in a separate datagram, using the given seal."""
+    def add_sealed(self, seal: Seal, peer: Peer, *sections: bytes) -> None:
+        """Queue packed sections in a separate datagram, using the given seal."""
         self._number += 1
         header = pack_header(self._sender, peer.node_id, self._number)
-        self._sealed.append((seal.seal(header, pack_payload([section])), peer.address))
+        self._sealed.append((seal.seal(header, pack_payload([*sections])), peer.address))
+
+    def add_under_other_keys(self, peer: Peer, *sections: bytes) -> None:
+        """Queue a copy of packed sections for each key other than the primary one."""
+        if isinstance(self._seal, KeyedSeal):
+            for seal in self._seal.with_other_keys():
+                self.add_sealed(seal, peer, *sections)
 
     def size_of(self, section: bytes) -> int:
         """Return the size of a datagram with only this section."""

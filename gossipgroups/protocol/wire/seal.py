@@ -38,6 +38,8 @@ SEAL_BYTES = SALTED + AEAD_BYTES
 """Overhead of an encrypted datagram, in bytes."""
 NOT_SEALED = "not sealed"
 """Drop reason for plaintext received by a node that requires encryption."""
+KEY_REASONS = (NOT_SEALED, "sealed", "unknown key")
+"""Drop reasons for a datagram whose key, which may be `PLAIN`, this node lacks."""
 ANY_CLUSTER = ""
 """Wildcard cluster name, which no real cluster can have."""
 NONCE = bytes(12)
@@ -103,8 +105,8 @@ class KeyedSeal:
     """
 
     __slots__ = (
-        *("_cipher", "_cluster", "_derivations", "_head", "_invalid", "_is_plain", "_salting", "_tagged"),
-        *("entropy", "overhead", "ring"),
+        *("_cipher", "_cluster", "_derivations", "_head", "_invalid", "_is_plain", "_name", "_salting"),
+        *("_tagged", "entropy", "overhead", "ring"),
     )
 
     def __init__(self, cluster: str, ring: KeyRing, entropy: Entropy) -> None:
@@ -113,7 +115,7 @@ class KeyedSeal:
         from cryptography.exceptions import InvalidTag, UnsupportedAlgorithm  # noqa: PLC0415
         from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305  # noqa: PLC0415
 
-        self._cluster = encode_name(cluster)
+        self._name, self._cluster = cluster, encode_name(cluster)
         self._tagged = TaggedSeal(cluster)
         self.entropy: Entropy = entropy
         self._cipher = ChaCha20Poly1305
@@ -137,6 +139,10 @@ class KeyedSeal:
         if not self._is_plain:
             self._head = _VERSIONS[SEALED] + first.packed_id
             self._salting = blake2b(key=first.secret, digest_size=SALT_BYTES, person=b"gossipgroups slt")
+
+    def with_other_keys(self) -> list[KeyedSeal]:
+        """Return a seal for each key that is not the primary one."""
+        return [KeyedSeal(self._name, KeyRing([key]), self.entropy) for key in self.ring.keys[1:]]
 
     def seal(self, header: bytes, payload: bytes) -> bytes:
         """Build a datagram using the primary key."""
@@ -196,6 +202,11 @@ def quoted_header(quoted_untrusted: bytes) -> bytes | None:
     if offset is None or len(quoted_untrusted) < offset + HEADER_BYTES:
         return None
     return quoted_untrusted[offset : offset + HEADER_BYTES]
+
+
+def quoted_key_id(datagram_untrusted: bytes) -> str:
+    """Return the unauthenticated id of the key that encrypts a datagram."""
+    return datagram_untrusted[1 : 1 + KEY_ID_BYTES].hex() if datagram_untrusted[0] == SEALED else PLAIN.id
 
 
 def for_any_cluster(seal: Seal) -> Seal:

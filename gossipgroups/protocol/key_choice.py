@@ -1,0 +1,75 @@
+"""Chooses the key to encrypt with, so that a rotation step that reaches hosts late cuts none of them off.
+
+A node uses the first key of its ring that all live peers accept. If there is none, it keeps its current key
+while the ring has it. The accepted keys are always exactly the ring's, so no peer can delay a revocation.
+
+A starting node knows nothing about its seeds' keys, and a peer that was declared dead may lack the current
+one. `Contacts` therefore repeats pings to them under the other keys, and a peer that replies counts as live
+for long enough to join.
+"""
+
+from __future__ import annotations
+
+from gossipgroups.protocol.ids import NodeId
+from gossipgroups.protocol.keys import PLAIN, KeyRing, unpack_key_ids
+from gossipgroups.protocol.registers import NodeRegister
+from gossipgroups.protocol.state import State
+
+CONTACT_SECONDS = 10.0
+"""How long the reply of a peer that is not live counts."""
+
+
+class KeyChoice:
+    """One node's choice. Times are in seconds on the node's clock."""
+
+    def __init__(self, state: State) -> None:
+        self._state = state
+        self.preferred: KeyRing | None = None
+        """The configured ring, or `None` while the application has forced a key."""
+        self.waits_for: tuple[str, ...] = ()
+        """The names of the live nodes whose lack of the first key keeps it from being used."""
+        self.is_outdated = False
+        self._contacted: dict[NodeId, tuple[str, float]] = {}
+        """The key in each reply, and when it expires."""
+
+    def prefer(self, ring: KeyRing | None) -> None:
+        """Replace the configured ring."""
+        self.preferred, self.waits_for, self.is_outdated = ring, (), False
+
+    def node_changed(self, old: NodeRegister | None, new: NodeRegister) -> None:
+        """Note a merged register."""
+        if self.preferred is not None and len(self.preferred.keys) > 1:
+            self.is_outdated |= old is None or (old.key_ids, old.status.live) != (
+                new.key_ids,
+                new.status.live,
+            )
+
+    def on_reply(self, sender: NodeId, key_id: str, now: float, *, is_starting: bool) -> None:
+        """Note the key of a reply to a ping that was sent under every key."""
+        # A new process with outdated keys must not undo a switch, and anyone can forge plaintext.
+        is_returning = sender in self._state.replica.nodes and key_id != PLAIN.id
+        if self.preferred is not None and (is_starting or is_returning):
+            self._contacted[sender] = key_id, now + CONTACT_SECONDS
+            self.is_outdated = True
+
+    def choose(self, ring: KeyRing, current: str, now: float) -> KeyRing:
+        """Return `ring`, with the key to use first. `current` is the key that is in use."""
+        state = self._state
+        self._contacted = {
+            node_id: reply
+            for node_id, reply in self._contacted.items()
+            if now < reply[1] and node_id not in state.live
+        }
+        self.is_outdated = bool(self._contacted)
+        peers = [state.replica.nodes[node_id] for node_id in state.live.ids if node_id != state.me]
+        accepted = {
+            packed: unpack_key_ids(packed) or (PLAIN.id,) for packed in {peer.key_ids for peer in peers}
+        }
+        shared = [key_id for key_id in ring.ids if all(key_id in ids for ids in accepted.values())]
+        replied = [key_id for key_id in shared if any(key_id == used for used, _ in self._contacted.values())]
+        # While `plain` is accepted, anyone can register a peer without keys, which must not end encryption.
+        usable = [key_id for key_id in shared if key_id != PLAIN.id or key_id in (current, ring.ids[0])]
+        chosen = next(iter(replied or usable), current if current in ring.ids else ring.ids[0])
+        lacking = (peer.name for peer in peers if ring.ids[0] not in accepted[peer.key_ids])
+        self.waits_for = () if chosen == ring.ids[0] else tuple(sorted(lacking))
+        return ring.use(chosen)
