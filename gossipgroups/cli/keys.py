@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 import click
@@ -109,7 +109,7 @@ def keys_add(file: str, source: str | None, plain: bool) -> None:
 @click.argument("key_id")
 @reported_errors()
 def keys_use(file: str, key_id: str) -> None:
-    """Start encrypting with key KEY_ID in FILE. All nodes must already have the key.
+    """Start encrypting with key KEY_ID in FILE. Nodes switch once all live nodes have the key.
 
     Use "plain" as the id to stop encrypting.
     """
@@ -148,7 +148,7 @@ def _list_keys(path: str, as_json: bool) -> None:
 
 
 def _show_keys(connection: Connection, selector: str | None, as_json: bool) -> None:
-    """Print which nodes have each key. Dead nodes are included, since a missing key may have cut them off."""
+    """Print which live nodes have each key, and which dead nodes a missing key may have cut off."""
     from gossipgroups.cli.query.show import print_rows  # noqa: PLC0415
     from gossipgroups.cli.query.sources import choose_source  # noqa: PLC0415
 
@@ -158,30 +158,44 @@ def _show_keys(connection: Connection, selector: str | None, as_json: bool) -> N
     live_addresses = {row["address"] for row in known if row["live"]}
 
     def is_missing(row: Mapping[str, Any]) -> bool:
-        # A dead node that has restarted would make every later rotation look incomplete.
         has_restarted = row["name"] in live_names or row["address"] in live_addresses
         return row["status"] == "dead" and not has_restarted
 
-    nodes = [row for row in known if row["live"] or is_missing(row)]
-    keys_of = {row["node_id"]: row["key_ids"] or [PLAIN.id] for row in nodes}
-    rows = []
-    for key_id in sorted({key_id for ids in keys_of.values() for key_id in ids}):
-        used = [node_id for node_id, ids in keys_of.items() if ids[0] == key_id]
-        accepted = [node_id for node_id, ids in keys_of.items() if key_id in ids]
-        lacked = [node_id for node_id, ids in keys_of.items() if key_id not in ids]
-        rows.append({"key_id": key_id, "used_by": used, "accepted_by": accepted, "lacked_by": lacked})
-    names = {row["node_id"]: row["name"] + (" (dead)" if not row["live"] else "") for row in nodes}
+    def lacking(key_id: str, nodes: Iterable[Mapping[str, Any]]) -> list[str]:
+        return [row["node_id"] for row in nodes if key_id not in keys_of[row["node_id"]]]
+
+    live, dead = [row for row in known if row["live"]], list(filter(is_missing, known))
+    keys_of = {row["node_id"]: row["key_ids"] or [PLAIN.id] for row in known}
+    ids = [row["node_id"] for row in live]
+    rows: list[dict[str, Any]] = [
+        {
+            "key_id": key_id,
+            "used_by": [node_id for node_id in ids if keys_of[node_id][0] == key_id],
+            "accepted_by": [node_id for node_id in ids if key_id in keys_of[node_id]],
+            "lacked_by": lacking(key_id, live),
+            "lacked_by_dead": lacking(key_id, dead),
+        }
+        for key_id in sorted({key_id for node_id in ids for key_id in keys_of[node_id]})
+    ]
+    names = {row["node_id"]: row["name"] for row in known}
     cells = [
         (
-            str(row["key_id"]),
-            f"{len(row['used_by'])} of {len(nodes)}",
-            f"{len(row['accepted_by'])} of {len(nodes)}",
+            row["key_id"],
+            f"{len(row['used_by'])} of {len(live)}",
+            f"{len(row['accepted_by'])} of {len(live)}",
             name_list(tuple(names[node_id] for node_id in row["lacked_by"])),
         )
         for row in rows
     ]
     columns = ("key", "used by", "accepted by", "lacked by")
     print_rows(rows, as_json, columns, cells, numbers=columns[1:3])
+    for row in () if as_json else rows:
+        if row["lacked_by"] and not row["used_by"]:
+            waited_for = name_list(tuple(names[node_id] for node_id in row["lacked_by"]))
+            print(f"A switch to key {row['key_id']} waits for {waited_for}.")
+        if row["used_by"] and row["lacked_by_dead"]:
+            absent = name_list(tuple(names[node_id] for node_id in row["lacked_by_dead"]))
+            print(f"Not counted, because dead: {absent}. Any that still runs needs key {row['key_id']}.")
 
 
 def _key_role(key_id: str, *, seals: bool) -> str:

@@ -451,6 +451,14 @@ def test_startup_failures_map_to_causes(values: dict[str, Any], cause: Cause, ex
     assert (finding.cause, expected in finding.text) == (cause, True), finding.text
 
 
+@pytest.mark.parametrize("key_ids", [("plain", ONE.id), (ONE.id, "plain")])
+def test_accepted_plaintext_is_noted(key_ids):
+    [finding] = [
+        item for item in diagnose_start(start(key_ids=key_ids), None) if item.level is not Level.GOOD
+    ]
+    assert (finding.cause, "include 'plain'" in finding.text) == (Cause.KEYS, True)
+
+
 def test_hung_process_suppresses_missing_node_error() -> None:
     findings = diagnose_start(start(seeds={}, has_seeds=False, is_silent=True), None)
     assert not causes(findings), "the hung process may be running the node"

@@ -115,8 +115,20 @@ def test_running_nodes_reload_rotated_keys(path: Path) -> None:
             nodes = [row["node_id"] for row in json.loads(invoke("nodes", *with_keys).stdout)]
             assert json.loads(invoke("keys", "list", *with_keys).stdout) == sorted(
                 [
-                    {"key_id": old, "used_by": nodes, "accepted_by": nodes, "lacked_by": []},
-                    {"key_id": new, "used_by": [], "accepted_by": nodes, "lacked_by": []},
+                    {
+                        "key_id": old,
+                        "used_by": nodes,
+                        "accepted_by": nodes,
+                        "lacked_by": [],
+                        "lacked_by_dead": [],
+                    },
+                    {
+                        "key_id": new,
+                        "used_by": [],
+                        "accepted_by": nodes,
+                        "lacked_by": [],
+                        "lacked_by_dead": [],
+                    },
                 ],
                 key=itemgetter("key_id"),
             )
@@ -152,10 +164,17 @@ def test_keys_list_shows_node_cut_off_by_rotation(path: Path, tmp_path: Path) ->
             one.event("NodeJoined", name="two")
             new = invoke("keys", "add", str(path)).stdout.strip()
             invoke("keys", "use", str(path), new)
+
+            def shown() -> str:
+                return " ".join(invoke("keys", "list", *seeds, "--keys", str(path)).stdout.split())
+
+            wait_until(lambda: f"A switch to key {new} waits for 'two'." in shown(), shown)
+            assert f"{new} 0 of 2 1 of 2 'two'" in shown()
+            invoke("keys", "remove", str(path), old)
             one.event("NodeFailed", name="two")
-            shown = invoke("keys", "list", *seeds, "--keys", str(path)).stdout.splitlines()
-            rows = {line.split()[0]: " ".join(line.split()[1:]) for line in shown[2:]}
-            assert rows == {old: "1 of 2 2 of 2", new: "1 of 2 1 of 2 'two (dead)'"}
+            assert shown().endswith(
+                f"{new} 1 of 1 1 of 1 Not counted, because dead: 'two'. Any that still runs needs key {new}."
+            )
             two.stop()
         one.stop()
     both = invoke("keys", "list", str(path), *seeds)
@@ -175,8 +194,8 @@ def test_keys_list_omits_dead_nodes_that_have_restarted(name, address, is_listed
     rows = [dict(zip(fields, node, strict=True)) for node in nodes]
     monkeypatch.setattr("gossipgroups.cli.query.remote.RemoteSource.read", lambda *_: rows)
     result = invoke("keys", "list", "--seeds", "127.0.0.1", "--json")
-    lacking = {row["key_id"]: row["lacked_by"] for row in json.loads(result.stdout)}
-    assert lacking == ({"9c41": ["02"], "07fe": ["01"]} if is_listed else {"9c41": []})
+    finished = {"key_id": "9c41", "used_by": ["01"], "accepted_by": ["01"], "lacked_by": []}
+    assert json.loads(result.stdout) == [finished | {"lacked_by_dead": ["02"] if is_listed else []}]
 
 
 @pytest.mark.long

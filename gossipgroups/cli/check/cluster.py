@@ -141,7 +141,7 @@ def diagnose_state(snapshot: Snapshot, settings: ProbeSettings) -> Iterator[Find
         yield error(
             Cause.KEYS,
             f"the local primary key {settings.key_ids[0]} is missing on node(s) {name_list(without)}: add "
-            "it to their key files, or they will be unable to decrypt this node's datagrams",
+            "it to their key files. Until then, nodes keep using an older key if they still have one",
         )
 
 

@@ -12,6 +12,7 @@ from gossipgroups.cli.check.running import NodeReport
 from gossipgroups.discovery.url import is_local
 from gossipgroups.errors import name_list
 from gossipgroups.protocol.ids import Address
+from gossipgroups.protocol.keys import PLAIN
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -140,8 +141,18 @@ def _diagnose_bind(start: Startup, node: NodeReport | None) -> Iterator[Finding]
 
 
 def _diagnose_keys(start: Startup, node: NodeReport | None) -> Iterator[Finding]:
+    if PLAIN.id in (*start.key_ids, *(() if node is None else node.key_ids)):
+        yield note(
+            Cause.KEYS, "the keys include 'plain', so anyone who can reach the port can join: remove it last"
+        )
     if start.keys_fault:
         yield error(Cause.KEYS, start.keys_fault)
+    elif node is not None and node.key_ids != start.key_ids and {*node.key_ids} == {*start.key_ids}:
+        yield note(
+            Cause.KEYS,
+            f"{node.name} does not use key {start.key_ids[0]} yet, although it is first in the key file: "
+            "'gossipgroups keys list' shows which nodes lack it",
+        )
     elif node is not None and node.key_ids != start.key_ids:
         if start.key_ids:
             yield error(
