@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from gossipgroups import Majority
 from sims.jobs.fleet import measures as fleet_measures
-from sims.jobs.fleet.cases import FleetCase, Leave, Replace, Restart, Return, Wait
+from sims.jobs.fleet.cases import Distribute, FleetCase, Leave, Outage, Replace, Restart, Return, Verify, Wait
 from sims.jobs.fleet.cluster import Fleet
 from sims.jobs.plain import measures as plain_measures
 from sims.jobs.plain.cases import Case, Fault, Work
@@ -15,7 +15,7 @@ from sims.jobs.share.cases import Drain, Reweigh, ShareCase
 from sims.jobs.share.cluster import ShareCluster
 
 __all__ = ["Case", "Fault", "Majority", "Work", "breaks", "check", "play"]
-__all__ += ["FleetCase", "Leave", "Replace", "Restart", "Return", "Wait"]
+__all__ += ["Distribute", "FleetCase", "Leave", "Outage", "Replace", "Restart", "Return", "Verify", "Wait"]
 __all__ += ["Drain", "Reweigh", "ShareCase"]
 
 

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import dataclass
+from itertools import pairwise
 from random import Random
 from string import ascii_letters
 
@@ -27,6 +29,7 @@ FIXED_SEEDS = "ab"
 SCENARIOS = (
     *(f"{layout} {kind}" for kind in ("rollouts", *ABSENCES) for layout in LAYOUTS),
     "fixed restarts",
+    *(f"{layout} rotations" for layout in LAYOUTS),
 )
 WORKERS = ascii_letters.replace(SEEDS, "")
 
@@ -66,7 +69,29 @@ class Wait(Replayable):
     seconds: float
 
 
-Step = Replace | Restart | Leave | Return | Wait
+@dataclass(frozen=True, repr=False)
+class Distribute(Replayable):
+    """A rotation step: each slot's key file gets these keys, out of "a" and "b", after its own delay."""
+
+    keys: str
+    delays: tuple[float, ...]
+
+
+@dataclass(frozen=True, repr=False)
+class Verify(Replayable):
+    """Waits until every file has arrived, and every machine runs with the first key of its file."""
+
+
+@dataclass(frozen=True, repr=False)
+class Outage(Replayable):
+    """A machine is down for some seconds, and then starts with whatever key file it has."""
+
+    slot: str
+    seconds: float
+    end: str = "stop"
+
+
+Step = Replace | Restart | Leave | Return | Wait | Distribute | Verify | Outage
 
 
 @dataclass(frozen=True, repr=False)
@@ -95,6 +120,18 @@ class FleetCase(Case):
         return self.hosts + (SEEDS if self.layout == "dedicated" else "")
 
     @property
+    def has_keys(self) -> bool:
+        return any(isinstance(step, Distribute) for step in self.steps)
+
+    @property
+    def removes_key_early(self) -> bool:
+        """Whether a key is removed without verifying the steps before."""
+        return any(
+            isinstance(step, Distribute) and len(step.keys) == 1 and before != Verify()
+            for before, step in pairwise(self.steps)
+        )
+
+    @property
     def keeps_a_seed(self) -> bool:
         """Whether a seed that has started is left whenever another ends."""
         is_abrupt = any(isinstance(step, Replace) and step.at_once for step in self.steps)
@@ -111,7 +148,7 @@ def scenario_of(seed: int) -> str:
 
 
 def draw(seed: int, *, has_majority: bool = False) -> FleetCase:
-    """Draw a case: one or two generations, which one machine may miss, or a restart of the seeds."""
+    """Draw one or two generations, which one machine may miss, a restart of the seeds, or a rotation."""
     rng, (layout, kind) = Random(f"fleet {seed} {has_majority}"), scenario_of(seed).split()
     preset = rng.choice(["lan", "lan", "lan", "wan"])
     deadline = PRESETS[preset]().convergence_deadline
@@ -124,6 +161,10 @@ def draw(seed: int, *, has_majority: bool = False) -> FleetCase:
         restart = Restart(rng.choice([0.2, 0.3, 1.5, 4.0]), rng.choice(["stop", "crash"]))
         delay = Wait(round(rng.uniform(0, 5), 2))
         return FleetCase(hosts, (work,), preset=preset, seed=seed, layout=layout, steps=(delay, restart))
+
+    if kind == "rotations":
+        rotation = tuple(_draw_rotation(rng, slots))
+        return FleetCase(hosts, (work,), preset=preset, seed=seed, layout=layout, steps=rotation)
 
     def wait(*choices: float) -> Wait:
         return Wait(round(rng.choice(choices) * rng.uniform(1, 1.2), 2))
@@ -161,3 +202,15 @@ def draw(seed: int, *, has_majority: bool = False) -> FleetCase:
         probes_seeds=layout == "shared" or rng.random() < 0.5,
         forget_after=rng.choice([2 * deadline] * 4 + [86_400.0]),
     )
+
+
+def _draw_rotation(rng: Random, slots: str) -> Iterator[Step]:
+    """The operator never waits before the switch, and sometimes not before the removal either."""
+    for keys in ("ab", "ba", "b"):
+        if keys == "b" and rng.random() < 0.8:
+            yield Verify()
+        yield Distribute(keys, tuple(round(rng.choice([0, 5, 60, 60]) * rng.random(), 1) for _ in slots))
+        yield Wait(round(rng.choice([0, 3, 20]) * rng.random(), 2))
+        if rng.random() < 0.6:
+            yield Outage(rng.choice(slots), rng.choice([0, 0, 10, 25]), rng.choice(ENDS))
+    yield Verify()

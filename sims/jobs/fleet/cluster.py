@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from contextlib import suppress
+from contextlib import closing, nullcontext, suppress
 from dataclasses import dataclass, field
 from math import inf
 from random import Random
@@ -12,11 +12,12 @@ from typing import Any
 import trio
 
 import gossipgroups as gg
-from gossipgroups.logs import error_hook
+from gossipgroups.logs import error_hook, warning_hook
 from gossipgroups.testing import Line
 from sims.jobs.fleet import bounds, cases
 from sims.jobs.fleet.cases import FIXED_SEEDS, JOIN_TIMEOUT, SEEDS, FleetCase
 from sims.jobs.fleet.clock import MachineClock, is_on_machine
+from sims.jobs.fleet.key_files import KeyFiles
 from sims.jobs.fleet.network import CachingNetwork
 from sims.jobs.fleet.network import true_time as now
 from sims.jobs.plain.bounds import promise
@@ -68,7 +69,9 @@ class Fleet(Cluster):
         """Each (episode, pod) in which no seed had replied."""
         self.splits: list[Episode] = []
         """The episodes in which a started pod that was present lacked another. `host` names both."""
+        self.warnings: list[str] = []
         self._slots: dict[str, Pod] = {}
+        self._files: KeyFiles | None = None
         self._rng = Random(f"pods {case.seed}")
 
     async def _play(self) -> None:
@@ -76,7 +79,11 @@ class Fleet(Cluster):
         error_hook.set(self.errors.append)
         leaves = [step for step in case.steps if isinstance(step, cases.Leave)]
         self._suspended = [step.slot for step in leaves if step.kind == "suspend"][:1]
-        with CachingNetwork(case.seed, case.line, case.dns_lag) as self._network:
+        warning_hook.set(self.warnings.append)
+        with (
+            CachingNetwork(case.seed, case.line, case.dns_lag) as self._network,
+            closing(KeyFiles(case.slots)) if case.has_keys else nullcontext() as self._files,
+        ):
             if self._suspended:
                 self._clock = MachineClock(self._network)
             async with trio.open_nursery() as self._nursery:
@@ -132,6 +139,7 @@ class Fleet(Cluster):
             "seeds": sorted(set(filter(None, map(case.name_of, case.slots)))),
             "config": case.config,
             "join_timeout": JOIN_TIMEOUT,
+            "keys": self._files and self._files.path(pod.host),
         }
         while True:
             await self._delay(imports)
@@ -225,9 +233,28 @@ class Fleet(Cluster):
                         nursery.start_soon(self._restart, self._slots[slot], downtime, end)
             case cases.Leave(kind, slot):
                 self._leave(self._slots[slot], kind)
+            case cases.Distribute(keys, delays) if self._files:
+                self._files.distribute(keys, delays, self._nursery)
+            case cases.Verify() if self._files:
+                await self._verify(self._files)
+            case cases.Outage(slot, seconds, end):
+                await self._delete(self._slots[slot], end)
+                await trio.sleep(seconds)
+                with trio.move_on_after(READINESS_PERIOD):  # it cannot start while its keys are outdated
+                    await self._create(slot).is_ready.wait()
             case cases.Return():
                 self._return(next(pod for pod in self._slots.values() if pod.is_absent))
         self._check_split()
+
+    async def _verify(self, files: KeyFiles) -> None:
+        def has_switched(pod: Pod) -> bool:
+            return pod.started < inf and pod.coordinator.node.key_ids == files.latest.ids
+
+        with trio.move_on_after(MAX_START + 60):
+            while files.is_delivering or not all(map(has_switched, self._slots.values())):
+                await trio.sleep(1)
+            return
+        self.errors.append(AssertionError(f"the machines did not switch to {files.latest}"))
 
     async def _roll(self, slots: Iterable[str], end: str) -> None:
         """Replace pods in turn. A Deployment starts the new pod first, and a StatefulSet stops the old one.

@@ -20,8 +20,13 @@ from sims.jobs.readings import Interval, Reading, longest, total, without
 
 def measure(fleet: Fleet) -> Iterator[Reading]:
     """Yield the readings of every measure."""
-    for check in _ghosts, _splits, _false_leaves, _failed_starts, _starts, _balance:
+    if fleet.case.removes_key_early:
+        yield from (*_unreported_overlaps(fleet), *_balance(fleet))
+        return
+    for check in _ghosts, _splits, _false_leaves, _starts, _balance:
         yield from check(fleet)
+    if not fleet.case.has_keys:  # a machine with outdated keys must fail to start
+        yield from _failed_starts(fleet)
     for shard in range(fleet.case.work.count):
         runs = fleet.runs_of(fleet.case.work, shard)
         yield from (*_overlaps(fleet, runs), *_idle(fleet, shard, runs))
@@ -141,6 +146,15 @@ def _overlaps(fleet: Fleet, runs: Sequence[JobRun]) -> Iterator[Reading]:
         apart = _away(old.member, new.member) + [(one.began, one.ended) for one in fleet.splits]
         lasted = longest(without(new.started, min(old.ended, new.ended), apart))
         yield Reading("stale", lasted, handover(case) + case.cleanup, (old, new))
+
+
+def _unreported_overlaps(fleet: Fleet) -> Iterator[Reading]:
+    """A key that is removed too early may split the cluster, but some node must name the cause."""
+    work = fleet.case.work
+    pairs = [pair for shard in range(work.count) for pair in overlapping(fleet.runs_of(work, shard))]
+    causes = ("removed key", "cannot decrypt", "unknown key")
+    is_reported = any(cause in warning for warning in fleet.warnings for cause in causes)
+    yield Reading("overlap", 0 if is_reported and not work.majority else len(pairs), 0, pairs[:1])
 
 
 def _may_overlap(fleet: Fleet, old: JobRun, new: JobRun) -> bool:

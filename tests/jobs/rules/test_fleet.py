@@ -19,7 +19,8 @@ pytestmark = [pytest.mark.long, pytest.mark.usefixtures("untraced")]
 
 
 @pytest.mark.parametrize(
-    "scenario", ["shared rollouts", "shared sleep", "dedicated suspend", "dedicated offline"]
+    "scenario",
+    ["shared rollouts", "shared sleep", "dedicated suspend", "dedicated offline", "shared rotations"],
 )
 def test_bounds_hold_in_a_drawn_case(scenario):
     seed = SCENARIOS.index(scenario)
