@@ -88,7 +88,7 @@ class SimulatedNetwork:
             check_support()
         self.seed = seed
         self._udp = SimulatedUdp(seed, _validate_line(line))
-        self.has_sockets = sockets
+        self._has_sockets = sockets
         self._host_table = Hosts()
         self._names = self._host_table.names
         self._tcp_stack = TcpStack(self._udp, self._host_table)
@@ -213,7 +213,7 @@ class SimulatedNetwork:
         """
         simulation = here.run or VirtualTime(watch)
         threads = simulation.real_threads if simulation.skips_waits else None
-        with closing(SocketLoop(threads) if self.has_sockets else VirtualLoop(threads, warn)) as loop:
+        with closing(SocketLoop(threads) if self._has_sockets else VirtualLoop(threads, warn)) as loop:
             return await self._run(host, loop, lambda: loop.run(program(*args, **kwargs)))
 
     async def run_threads(self, host: str, program: Callable[..., T], *args: Any, **kwargs: Any) -> T | None:
@@ -225,7 +225,7 @@ class SimulatedNetwork:
         Raises `NotSimulated` if any blocking program of this trio run uses real I/O or stops virtual time,
         and `InvalidValue` on an unsupported Python.
         """
-        if self.has_sockets:
+        if self._has_sockets:
             raise InvalidValue(
                 "cannot simulate the sockets of a blocking program; omit the sockets option, and replace its "
                 "client with gossipgroups.testing.rpc.call_blocking"
@@ -259,13 +259,15 @@ class SimulatedNetwork:
                     patches.enter_context(each.applied())
                 if not isinstance(loop, ThreadedProgram):
                     patches.enter_context(own_signals.applied())
-                if self.has_sockets:
+                if self._has_sockets:
                     patches.enter_context(simulated_sockets.applied())
                 return await process.run(main, on_cancel=lambda: self.resume(process.host))
         finally:
             self._processes.remove(process)
             if not isinstance(loop, ThreadedProgram):
                 simulation.end_async_program(kill)
+            elif simulation.error is None:
+                simulation.issue_warnings()
 
     # Faults.
 

@@ -155,8 +155,8 @@ class Process:
         """Act as `signal.signal`."""
         previous, self.signal_handlers[number] = self.signal_handlers[number], handler
         # Released tests without the option rely on the cancellation.
-        if self.network.has_sockets and not self._was_stopped:
-            self._main.shield = any(map(_is_custom, self.signal_handlers.values()))
+        if self.network._has_sockets and not self._was_stopped:
+            self._main.shield = any(map(is_custom_handler, self.signal_handlers.values()))
         return previous
 
     def raise_signal(self, number: int) -> bool:
@@ -171,9 +171,9 @@ class Process:
     def _call_handlers(self, number: int) -> bool:
         # A real loop also learns of a signal whose handler was replaced, through its wake-up descriptor.
         is_handled = isinstance(self.loop, VirtualLoop) and self.loop.on_signal(number)
-        if _is_custom(handler := self.signal_handlers[number]):
+        if is_custom_handler(handler := self.signal_handlers[number]):
             handler(number, current_frame())
-        return is_handled or _is_custom(handler)
+        return is_handled or is_custom_handler(handler)
 
     async def _signal_stop(self) -> None:
         try:
@@ -234,7 +234,8 @@ class Process:
             here.thread.group.simulation.call_in_trio(partial(self._outer_hook, error))
 
 
-def _is_custom(handler: object) -> bool:
+def is_custom_handler(handler: object) -> bool:
+    """Return whether a signal handler is a program's own function."""
     return callable(handler) and handler is not signal.default_int_handler
 
 

@@ -8,7 +8,8 @@ from contextlib import suppress
 from functools import wraps
 from typing import Any
 
-from gossipgroups.logs import warning_hook
+from gossipgroups.errors import first_exception
+from gossipgroups.logs import report_error, warning_hook
 from gossipgroups.testing.patches import Patches
 from gossipgroups.testing.process import current_process
 from gossipgroups.testing.recorder import MAX_TEXT, describe_error
@@ -26,6 +27,12 @@ def _wrap_handle(real: Callable[..., Any]) -> Any:
                 text = record.getMessage().strip().partition("\n")[0][:MAX_TEXT]
                 error = record.exc_info[1] if record.exc_info else None
                 hook(text if error is None else f"{text}: {describe_error(error)}")
+                if (
+                    error
+                    and process.network._has_sockets
+                    and isinstance(first_exception(error), AssertionError)
+                ):
+                    report_error(error)  # a server logs the errors of its routes, and continues
         return real(logger, record)
 
     return handle

@@ -30,7 +30,7 @@ def current_hosts() -> Hosts | None:
 
 def has_simulated_sockets() -> bool:
     """Return whether the caller is part of a program that runs with `sockets=True`."""
-    return clock_offset.get() is not None and getattr(current_network.get(), "has_sockets", False)
+    return clock_offset.get() is not None and getattr(current_network.get(), "_has_sockets", False)
 
 
 def refuse(reason: str) -> NoReturn:
@@ -70,7 +70,8 @@ def _wrap_method(real: Callable[..., Any]) -> Any:
         if self.family not in (socket.AF_INET, socket.AF_INET6):
             kind = getattr(self.family, "name", "a socket")
         hosts = [os.fsdecode(address[0]) for address in args[-1:] if _is_address(address)]
-        if hosts or real.__name__ != "sendmsg":  # its connection was checked
+        # A connection was checked before any `sendmsg`, and libraries bind TCP sockets to detect IPv6.
+        if {"sendmsg": hosts, "bind": kind == "UDP"}.get(real.__name__, True):
             version = "IPv6 " * (self.family == socket.AF_INET6)
             _check(f"{version}{kind} {real.__name__}({', '.join(hosts)})", hosts)
         return real(self, *args)
@@ -115,7 +116,7 @@ def _wrap_getaddrinfo(real: Callable[..., Any]) -> Any:
 GUARDS: dict[tuple[Any, str], Callable[[Any], object]] = {
     **{
         (socket.socket, name): _wrap_method
-        for name in ("connect", "connect_ex", "listen", "sendmsg", "sendto")
+        for name in ("bind", "connect", "connect_ex", "listen", "sendmsg", "sendto")
         if hasattr(socket.socket, name)
     },
     GETADDRINFO: _wrap_getaddrinfo,

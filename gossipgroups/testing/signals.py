@@ -11,10 +11,11 @@ from typing import Any
 import trio
 
 from gossipgroups.testing.patches import Patches
-from gossipgroups.testing.process import Process, current_process
-from gossipgroups.testing.real_sockets import refuse
-from gossipgroups.testing.threads.python_internals import GET_SIGNAL, SET_SIGNAL
-from gossipgroups.testing.threads.turns import clock_offset, here
+from gossipgroups.testing.process import Process, current_process, is_custom_handler
+from gossipgroups.testing.real_sockets import has_simulated_sockets, refuse
+from gossipgroups.testing.threads.python_internals import GET_SIGNAL, SET_SIGNAL, current_frame
+from gossipgroups.testing.threads.turns import here
+from gossipgroups.transport.network import current_network
 
 SIMULATED = (signal.SIGINT, signal.SIGTERM)
 
@@ -46,15 +47,27 @@ def _wrap_get(real: Callable[[int], Any]) -> Any:
     return get_handler
 
 
+def _latest_handler(number: int) -> Any:
+    """Return the handler that would be the real one, for a test that sends a real signal to its program."""
+    processes: list[Process] = getattr(current_network.get(), "_processes", [])
+    handlers = (process.signal_handlers[number] for process in reversed(processes) if process.is_alive)
+    return next(filter(is_custom_handler, handlers), None)
+
+
 def _wrap_send(real: Callable[..., None], *, takes_pid: bool) -> Any:
     @wraps(real)
     def send(*args: int) -> None:
         is_own = not takes_pid or args[:1] == (os.getpid(),)
-        if not (is_own and args and args[-1] in SIMULATED and clock_offset.get()) or here.thread is not None:
+        if not (is_own and args and args[-1] in SIMULATED) or here.thread is not None:
             real(*args)
-        elif (process := _process()) is None:
+        elif (process := _process()) is not None:
+            if not process.raise_signal(args[-1]):
+                real(*args)
+        elif has_simulated_sockets():
             refuse(f"a thread of an async program cannot call {real.__name__}; mock it in the test")
-        elif not process.raise_signal(args[-1]):
+        elif (handler := _latest_handler(args[-1])) is not None:
+            handler(args[-1], current_frame())
+        else:
             real(*args)
 
     return send

@@ -163,7 +163,11 @@ class VirtualLoop(asyncio.BaseEventLoop):
 
     def refuse(self, action: str) -> NoReturn:
         """Report and raise that an action needs the operating system."""
-        fix = "pass sockets=True, or mock it" if action in SOCKET_METHODS else "mock it in the test"
+        fix = (
+            "pass sockets=True (or --sockets), or mock it"
+            if action in SOCKET_METHODS
+            else "mock it in the test"
+        )
         message = f"{action} requires real time, but this program runs in virtual time; {fix}"
         if self._on_refusal is not None and not self._is_killed:
             self._on_refusal(message)

@@ -9,6 +9,7 @@ import sys
 import threading
 import time
 import traceback
+import types
 import warnings
 
 import pytest
@@ -100,6 +101,33 @@ def test_signal_handlers_do_not_outlive_the_schedule(number):
     Schedule(HOSTS).play(program, backend="asyncio", within=1)
     assert sorted(received) == list(HOSTS)
     assert signal.getsignal(number) == before
+
+
+async def test_signal_from_the_test_reaches_its_program(autojump_clock):
+    async def program(task_status):
+        with trio.open_signal_receiver(signal.SIGTERM) as signals:
+            task_status.started()
+            received.append(await anext(signals))
+
+    received = []
+    with SimulatedNetwork(hosts=HOSTS) as network:
+        async with trio.open_nursery() as nursery:
+            await nursery.start(network.run, "alpha", program)
+            signal.raise_signal(signal.SIGTERM)
+    assert received == [signal.SIGTERM]
+
+
+def test_blocking_program_that_retries_with_grpcio_warns(monkeypatch):
+    grpc = types.ModuleType("grpc")
+    grpc.insecure_channel = grpc.secure_channel = grpc.server = pytest.fail
+    monkeypatch.setitem(sys.modules, "grpc", grpc)
+
+    def worker(host):
+        with contextlib.suppress(Exception):
+            grpc.insecure_channel("dns:///beta:50051")
+
+    with pytest.warns(RuntimeWarning, match="cannot reach the simulated host beta"):
+        Schedule(HOSTS).play(worker, backend="threads", within=1)
 
 
 @pytest.mark.parametrize("backend", ["asyncio", "threads"])

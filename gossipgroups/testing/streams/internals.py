@@ -14,17 +14,18 @@ from typing import Any
 
 import trio
 
+from gossipgroups.api.reentrancy import may_wait, watch_collections
 from gossipgroups.errors import InvalidValue
 from gossipgroups.testing.real_sockets import refuse
 from gossipgroups.testing.real_threads import RealThreads
 from gossipgroups.testing.streams.tcp_socket import Socket
-from gossipgroups.testing.virtual_loop import SOCKET_METHODS, VirtualLoop
+from gossipgroups.testing.virtual_loop import SOCKET_METHODS, Ts, VirtualLoop
 
 TRIO_CONVERSIONS = [(sys.modules.get(name), "from_stdlib_socket") for name in ("trio.socket", "trio._socket")]
 """The owners and the name of the function through which trio creates every socket."""
 _LOOP_NAMES = (
     *("_add_reader", "_add_writer", "_remove_reader", "_remove_writer"),
-    *("_make_self_pipe", "_close_self_pipe", "_sendfile_native", "_sock_sendfile_native"),
+    *("_make_self_pipe", "_close_self_pipe", "_sendfile_native"),
 )
 
 
@@ -48,9 +49,20 @@ class SocketLoop(VirtualLoop, BaseSelectorEventLoop):
         self._watched: dict[tuple[Socket, bool], asyncio.Handle] = {}
         """The callbacks by socket, and by whether they wait to write."""
         self._due: set[Socket] = set()
+        self._leaked: list[object] = []
+        watch_collections()
 
     async def getaddrinfo(self, host: Any, port: Any, **options: Any) -> Any:  # noqa: D102
         return socket.getaddrinfo(host, port, **options)
+
+    def call_soon(
+        self, callback: Callable[[*Ts], object], *args: *Ts, context: Context | None = None
+    ) -> asyncio.Handle:
+        """Keep a leaked connection open until the exit, because the garbage collector runs at any time."""
+        if getattr(callback, "__name__", "") == "_call_connection_lost" and not may_wait():
+            self._leaked.append(callback)
+            return asyncio.Handle(callback, args, self, context)
+        return super().call_soon(callback, *args, context=context)
 
     def _make_self_pipe(self) -> None:
         pass

@@ -8,6 +8,8 @@ from collections.abc import Callable
 from functools import partial, wraps
 from typing import Any
 
+import trio
+
 from gossipgroups.testing.patches import Patches
 from gossipgroups.testing.process import Process, current_process
 from gossipgroups.testing.real_sockets import refuse
@@ -18,7 +20,7 @@ from gossipgroups.testing.streams.trio_socket import TrioSocket
 
 def _process() -> Process | None:
     process = current_process.get()
-    return process if process is not None and process.network.has_sockets else None
+    return process if process is not None and process.network._has_sockets else None
 
 
 def _wrap_new(new: Callable[..., Any]) -> Any:
@@ -39,6 +41,16 @@ def _wrap_new(new: Callable[..., Any]) -> Any:
 
 def _wrap_conversion(real: Callable[[Any], Any]) -> Any:
     return wraps(real)(lambda sock: TrioSocket(sock) if isinstance(sock, Socket) else real(sock))
+
+
+def _wrap_wait(real: Callable[[Any], Any]) -> Any:
+    @wraps(real)
+    def wait(fd: Any) -> Any:
+        if isinstance(fd, Descriptor | Socket | TrioSocket):
+            refuse(f"cannot simulate trio.lowlevel.{real.__name__}; use the methods of a trio socket")
+        return real(fd)
+
+    return wait
 
 
 def _in_program(simulated: Callable[..., Any], real: Callable[..., Any]) -> Any:
@@ -67,5 +79,6 @@ _FUNCTIONS: dict[tuple[Any, str], Callable[..., Any]] = {
 simulated_sockets = Patches(
     {(socket.socket, "__new__"): _wrap_new}
     | dict.fromkeys(TRIO_CONVERSIONS, _wrap_conversion)
+    | {(trio.lowlevel, name): _wrap_wait for name in ("wait_readable", "wait_writable")}
     | {key: partial(_in_program, simulated) for key, simulated in _FUNCTIONS.items()}
 )

@@ -52,6 +52,7 @@ class TcpStack:
             socket
             for socket in self.bound.get(address.port, ())
             if socket.process.host == host
+            and socket.process.is_alive  # a crashed one closes its sockets only after it has unwound
             and (address.host == ANY or socket.name.host in (ANY, address.host))
         ]
 

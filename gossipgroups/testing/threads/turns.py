@@ -121,7 +121,7 @@ class VirtualTime(trio.abc.Instrument):
         self.is_aborted = False
         self.error: NotSimulated | None = None
         self.warnings: dict[str, None] = {}
-        """To issue when the next async program ends, as an ordered set."""
+        """To issue when the next program ends, as an ordered set."""
         self._error_hook = error_hook.get()
         self._token = trio.lowlevel.current_trio_token()
         self.running: VirtualThread | None = None
@@ -180,6 +180,10 @@ class VirtualTime(trio.abc.Instrument):
         del self.async_programs[kill]
         if self.error is not None:
             raise self.error
+        self.issue_warnings()
+
+    def issue_warnings(self) -> None:
+        """Warn of what the programs have done outside the simulation."""
         messages, self.real_threads.warning, self.warnings = (
             [self.real_threads.warning, *self.warnings],
             None,

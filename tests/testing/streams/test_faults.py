@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import datetime
+import gc
 import os
 import random
 import signal
@@ -189,6 +190,47 @@ def test_each_host_has_its_own_name_and_loopback_without_faults():
     )
 
 
+def test_leaked_connection_stays_open_whenever_the_collector_runs():
+    ended = []
+
+    async def handle(reader, writer):
+        await reader.read()
+        ended.append(trio.current_time())
+
+    async def client():
+        cycle = [await asyncio.open_connection("server", 80)]
+        cycle.append(cycle)
+        del cycle
+        await asyncio.sleep(1)
+        gc.collect()
+        await asyncio.sleep(1)
+        return [*ended]
+
+    assert play(client, handle=handle) == []
+
+
+async def test_restart_directly_after_a_crash_finds_its_port_free(autojump_clock):
+    async def handle(reader, writer):
+        with contextlib.closing(writer):
+            await echo(reader, writer)
+
+    async def program():
+        await asyncio.start_server(handle, None, 80)
+        await asyncio.Event().wait()
+
+    with SimulatedNetwork(hosts=HOSTS, sockets=True) as network:
+        async with trio.open_nursery() as nursery:
+            for _ in range(5):
+                nursery.start_soon(network.run_asyncio, "server", program)
+                await trio.sleep(1)
+                assert await network.run_asyncio("client", ping_and_wait) == b"ping"
+                network.crash("server")
+
+
+async def ping_and_wait():
+    return await asyncio.sleep(1, await ping())
+
+
 def test_port_of_a_coordinator_is_occupied():
     async def client():
         async with get_coordinator("gossip://?bind=0.0.0.0:7946"):
@@ -254,6 +296,11 @@ async def use_grpc():
         ),
         (with_socket(lambda sock: sock.connect("missing"), socket.AF_UNIX), "AF_UNIX"),
         (lambda: asyncio.get_running_loop().create_datagram_endpoint(asyncio.Protocol), "create_datagram"),
+        (
+            with_socket(lambda sock: sock.bind(("127.0.0.1", 0)), socket.AF_INET, socket.SOCK_DGRAM),
+            "UDP bind",
+        ),
+        (with_socket(lambda sock: trio.lowlevel.wait_readable(sock)), "wait_readable"),  # noqa: PLW0108, ASYNC105
         (wait_for_a_pipe, "a pipe"),
         (use_grpc, "grpcio"),
     ],
