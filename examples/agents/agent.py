@@ -131,5 +131,4 @@ if __name__ == "__main__":
     parser.add_argument("skills", nargs="+", choices=SKILLS, help="skills to offer")
     parser.add_argument("--host", default="127.0.0.1", help="where to listen; 0.0.0.0 for other machines")
     arguments = parser.parse_args()
-    with suppress(KeyboardInterrupt):
-        asyncio.run(serve(arguments.cluster, arguments.name, arguments.skills, arguments.host))
+    asyncio.run(serve(arguments.cluster, arguments.name, arguments.skills, arguments.host))

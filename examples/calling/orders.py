@@ -51,16 +51,18 @@ class Database:
 
 
 def connect(host: str, port: int) -> httpx.AsyncClient:
-    return httpx.AsyncClient(base_url=f"http://{host}:{port}", verify=TLS, trust_env=False)
+    # `Clients` limits each attempt.
+    return httpx.AsyncClient(base_url=f"http://{host}:{port}", timeout=None, verify=TLS, trust_env=False)  # noqa: S113
 
 
 async def send_orders(name: str, clients: Clients[httpx.AsyncClient], database: Database) -> None:
     async def send(order: str) -> None:
-        await clients.call(
+        reply = await clients.call(
             lambda member: member.client.post("/orders", content=order),
             where=lambda member, capabilities: member != name,
             attempts=3,
         )
+        reply.raise_for_status()
 
     while True:
         with suppress(httpx.TransportError, TimeoutError, LookupError):

@@ -7,12 +7,14 @@ member, and chooses one for each call. docs/calling.md explains both.
 from __future__ import annotations
 
 import asyncio
+import inspect
 import logging
 import signal
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, ExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, Generic, Self, TypeVar
 
 import uvicorn
@@ -32,48 +34,63 @@ FIRST_DELAY, MAX_DELAY = 0.1, 5.0
 
 
 @asynccontextmanager
-async def advertised(coordinator: BlockingCoordinator, group: str, capabilities: Any) -> AsyncIterator[None]:
+async def advertised(
+    coordinator: BlockingCoordinator, group: str, capabilities: Any, member_id: str | None = None
+) -> AsyncIterator[None]:
     """Be a member during the block. Enter it once the server listens, and stop the server after it."""
-    await coordinator.join_group(group, capabilities, create=True)
+    while coordinator.phase == "starting":  # with `on_ready`, until a seed answers
+        await asyncio.sleep(FIRST_DELAY)
     try:
+        await coordinator.join_group(group, capabilities, member_id=member_id, create=True)
         yield
     finally:
         with suppress(GossipError):  # the coordinator may have stopped
-            await coordinator.leave_group(group)
+            await coordinator.leave_group(group, member_id)
         await asyncio.sleep(GRACE)
+
+
+def _ends_the_program(number: int) -> bool:
+    """Return whether a signal lacks a handler that must be called too, such as another server's."""
+    handler = signal.getsignal(number)
+    return not (callable(handler) if number == signal.SIGTERM else inspect.ismethod(handler))
 
 
 class Server(uvicorn.Server):
     """A server that is a member for as long as it accepts requests, with its "port" in the capabilities."""
 
     def __init__(
-        self, config: uvicorn.Config, coordinator: BlockingCoordinator, group: str, **capabilities: Any
+        self,
+        config: uvicorn.Config,
+        coordinator: BlockingCoordinator,
+        group: str,
+        member_id: str | None = None,
+        **capabilities: Any,
     ) -> None:
         # Clients must close an idle connection first, or a request could meet the server's close.
         config.timeout_keep_alive = max(config.timeout_keep_alive, 75)
         super().__init__(config)
         self.capabilities = capabilities
-        self._coordinator, self._group = coordinator, group
-        self._membership = AsyncExitStack()
+        self._advertised = partial(advertised, coordinator, group, capabilities, member_id)
 
     async def serve(self, sockets: list[socket.socket] | None = None) -> None:
-        # uvicorn raises its signal again at the end, which would kill the process before its cleanup.
-        previous = signal.signal(signal.SIGTERM, signal.SIG_IGN)
-        try:
+        # uvicorn raises its signal again at the end, which would skip the caller's cleanup.
+        with ExitStack() as handlers:
+            for number in (signal.SIGINT, signal.SIGTERM):
+                if _ends_the_program(number):
+                    handlers.callback(signal.signal, number, signal.signal(number, signal.SIG_IGN))
             await super().serve(sockets)
-        finally:
-            signal.signal(signal.SIGTERM, previous)
 
-    async def startup(self, sockets: list[socket.socket] | None = None) -> None:
-        await super().startup(sockets)
-        if self.started:
-            self.capabilities["port"] = self.servers[0].sockets[0].getsockname()[1]
-            membership = advertised(self._coordinator, self._group, self.capabilities)
-            await self._membership.enter_async_context(membership)
+    async def main_loop(self) -> None:
+        # uvicorn's port is open for as long as this runs. Its lifespan ends too late for the leave.
+        self.capabilities["port"] = self.servers[0].sockets[0].getsockname()[1]
+        async with asyncio.TaskGroup() as tasks:
+            membership = tasks.create_task(self._stay_advertised())
+            await super().main_loop()
+            membership.cancel()
 
-    async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
-        await self._membership.aclose()  # uvicorn closes its port first, and ends the lifespan last
-        await super().shutdown(sockets)
+    async def _stay_advertised(self) -> None:
+        async with self._advertised():
+            await asyncio.Event().wait()
 
 
 @dataclass(eq=False)
@@ -166,7 +183,7 @@ class Clients(Generic[C]):
     async def _choose(self, where: Callable[[str, Any], bool], failed: list[str]) -> Connection[C]:
         def rank(connection: Connection[C]) -> tuple[float, ...]:
             # A published load is always a little old, so count our own open calls too.
-            load = max(self._capabilities[connection.name].get("load", 0), len(connection.calls))
+            load = max(self._capabilities[connection.name].get("load") or 0, len(connection.calls))
             return failed.count(connection.name), load, connection.last_call
 
         with suppress(TimeoutError):

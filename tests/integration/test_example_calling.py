@@ -2,9 +2,10 @@
 
 import asyncio
 import os
+import signal
 import sys
 from collections import Counter
-from contextlib import asynccontextmanager, nullcontext
+from contextlib import asynccontextmanager, nullcontext, suppress
 from pathlib import Path
 
 import anyio
@@ -29,6 +30,11 @@ async def connect(host, port):
         yield client
 
 
+async def request(member):
+    await asyncio.sleep(0.5)  # as for a client that first fetches a card or a token
+    return await member.client.get("/")
+
+
 def replies(*steps, attempts=1, seconds=30):
     """Send two requests a second, each of which takes 3 s. Return their starts, durations and outcomes."""
     results = []
@@ -36,9 +42,7 @@ def replies(*steps, attempts=1, seconds=30):
     async def send(clients):
         started = (clock := asyncio.get_running_loop().time)()
         try:
-            result = (
-                await clients.call(lambda member: member.client.get("/", timeout=None), attempts=attempts)
-            ).text
+            result = (await clients.call(request, attempts=attempts)).text
         except Exception as error:
             result = repr(error)
         results.append((started - 5, clock() - started, result))
@@ -79,7 +83,7 @@ def test_retries_avoid_a_faulty_member(fault):
     results = replies(fault, Wait(12), attempts=2, seconds=12)
     assert {result for _, _, result in results} == set(SERVERS)
     assert max(duration for _, duration, _ in results) < (30 if isinstance(fault, Busy) else 10)
-    assert all(result == "beta" and duration < 3.1 for started, duration, result in results if started > 4)
+    assert all(result == "beta" and duration < 3.6 for started, duration, result in results if started > 4)
 
 
 def test_clients_follow_capabilities_and_reconnect_to_a_slow_server():
@@ -119,6 +123,97 @@ def test_clients_follow_capabilities_and_reconnect_to_a_slow_server():
 
     Schedule(("client",)).play(program, backend="asyncio", within=30)
     assert (attempts, closed) == ([("10.0.0.1", 1)] * 3 + [("10.0.0.1", 2)], [1, 2])
+
+
+def in_one_process(main, *steps, url=URL, **options):
+    """Run `main` with a coordinator and a function that creates servers. It must return before the end."""
+    results = []
+
+    async def program(host):
+        def server(group="g", port=0, **capabilities):
+            app = PlainTextResponse("ok")
+            config = uvicorn.Config(app, host="0.0.0.0", port=port, log_config=None, lifespan="off")
+            return Server(config, coordinator, group, **capabilities)
+
+        async with get_coordinator(url, host, **options) as coordinator:
+            results.append(await main(coordinator, server))
+
+    Schedule(("client",), steps).play(program, backend="asyncio", sockets=True, within=30)
+    (result,) = results
+    return result
+
+
+@pytest.mark.parametrize("end", ["stop", "interrupt", "cancel"])
+def test_servers_leave_and_return_however_they_end(end):
+    async def main(coordinator, server):
+        serving = asyncio.gather(server().serve(), server(member_id="hosted").serve(), return_exceptions=True)
+        await asyncio.sleep(2)
+        before = await coordinator.get_members("g")
+        if end == "cancel":
+            serving.cancel()
+        elif end == "interrupt":
+            signal.raise_signal(signal.SIGINT)
+        await asyncio.wait([serving])
+        with suppress(asyncio.CancelledError):
+            serving.result()
+        return before, await coordinator.get_members("g")
+
+    assert in_one_process(main, Stop("client")) == ({"client", "hosted"}, set())
+
+
+def test_server_serves_while_its_seeds_are_down():
+    async def on_ready(coordinator):
+        pass
+
+    async def main(coordinator, server):
+        serving = asyncio.create_task(server(port=80).serve())
+        await asyncio.sleep(2)
+        async with orders.connect("client", 80) as client:
+            text = (await client.get("/")).text
+        await serving
+        return text
+
+    assert in_one_process(main, Stop("client"), url="gossip://10.0.0.9", on_ready=on_ready) == "ok"
+
+
+def test_server_outlasts_the_clients_idle_connections():
+    async def main(coordinator, server):
+        serving = asyncio.create_task(server(port=80).serve())
+        await asyncio.sleep(1)
+        reader, writer = await asyncio.open_connection("client", 80)
+        writer.write(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n")
+        await reader.readuntil(b"ok")
+        await asyncio.sleep(2 * httpx.Limits().keepalive_expiry)
+        is_open = not reader.at_eof()
+        await serving
+        return is_open
+
+    assert in_one_process(main)
+
+
+def test_member_that_restarts_at_its_address_gets_a_new_connection():
+    connections = []
+
+    async def program(host):
+        async with get_coordinator(URL, host) as coordinator:
+            if host == "alpha":
+                await coordinator.join_group("g", {"port": 1}, create=True)
+            else:
+                Clients(coordinator, "g", lambda *endpoint: nullcontext(connections.append(endpoint)), ())
+            await asyncio.Event().wait()
+
+    steps = Crash("alpha", silent=True), Start("alpha")
+    Schedule(("client", "alpha"), steps).play(program, backend="asyncio", within=10)
+    assert connections == [("10.0.0.2", 1)] * 2
+
+
+def test_assertion_in_a_route_fails_the_schedule(monkeypatch):
+    def record(database, order):
+        raise AssertionError("planted")
+
+    monkeypatch.setattr(orders.Database, "record", record)
+    with pytest.raises(AssertionError, match="planted"):
+        orders.play(Schedule(orders.HOSTS))
 
 
 def test_calls_go_to_the_least_loaded_member():
