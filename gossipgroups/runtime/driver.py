@@ -37,11 +37,11 @@ from gossipgroups.runtime.calls import (
 from gossipgroups.runtime.drop_log import DropLog
 from gossipgroups.runtime.handle import NodeHandle, crash_error
 from gossipgroups.runtime.job_interface import Jobs
+from gossipgroups.runtime.key_wait_log import KeyWaitLog
 from gossipgroups.runtime.loop_watchdog import LoopWatchdog
 from gossipgroups.runtime.node_log import LateLog, LimitLog, StallLog, are_findings_wanted
 from gossipgroups.runtime.publisher import Publisher
 from gossipgroups.runtime.rejoin import Rejoiner
-from gossipgroups.runtime.split_log import SplitLog
 from gossipgroups.runtime.view_feed import FollowGroup
 from gossipgroups.transport.tcp.interface import TcpTransport
 from gossipgroups.transport.turns import SLACK, turns_of
@@ -86,7 +86,7 @@ class NodeDriver:
         self._wall_time = wall_time
         self._turns = turns_of(datagrams, self._turn, SLACK * settings.config.probe_period)
         self._drop_log = DropLog(settings.name, node.state, node.stats)
-        self._split_log = SplitLog(settings.name, node)
+        self._key_wait = KeyWaitLog(settings.name, node.key_choice)
         self._limit_log = LimitLog(settings.name)
         self._late_log = LateLog(settings.name)
         self._stall_log = StallLog(settings.name, settings.config)
@@ -332,11 +332,10 @@ class NodeDriver:
                 break
         for address, quoted in datagrams.refused():
             node.refused(address, quoted, now)
-            self._split_log.on_refused(address, now)
         if self._connections is not None:
             self._read_connections(self._connections, now)
         node.tick(now, self._turns.lag)
-        self._split_log.check_keys(now)
+        self._key_wait.check(now)
         if self._address_finder is not None and not self._is_stopping:
             self._check_own_address(self._address_finder, now)
         # Our datagrams may acknowledge a change, so it must be visible to the application first.

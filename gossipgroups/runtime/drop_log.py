@@ -22,7 +22,7 @@ DROP_ADVICE = {
     ),
     "sealed": "it is encrypted, but this node has no keys; start this node with the cluster's key file",
     "unknown key": (
-        "it is encrypted with an unknown key (%(key)s), so the sender is in a separate cluster; add the key "
+        "it is encrypted with an unknown key, so the sender is in a separate cluster; add the key "
         "here, or give the sender the current keys"
     ),
     "forged": "it failed authentication: it is forged, or the sender has a different cluster name",
@@ -94,17 +94,19 @@ class DropLog:
             return
         count = self._stats.refused[reason]
         if self._is_new(reason, source.host, now) or count == 10 ** (len(str(count)) - 1):
-            claimed_sender = "" if sender is None else ", claiming to be node %(node)r (%(node_id)s)"
+            key = quoted_key_id(datagram_untrusted) if reason == "unknown key" else None
+            detail = "" if sender is None else ", claiming to be node %(node)r (%(node_id)s)"
+            detail += "" if key is None else " with key %(key)s"
             logger.warning(
                 "coordinator %(coordinator)r dropped %(count)d datagram(s), the last from "
-                f"%(address)s{claimed_sender}: {DROP_ADVICE[reason]}",
+                f"%(address)s{detail}: {DROP_ADVICE[reason]}",
                 coordinator=self._name,
                 count=count,
                 address=source,
                 node=None if sender is None else sender.name,
                 node_id=None if sender is None else sender.node_id,
                 reason=reason,
-                key=quoted_key_id(datagram_untrusted) if reason == "unknown key" else None,
+                key=key,
             )
 
     def _sender(self, datagram_untrusted: bytes) -> NodeRegister | None:

@@ -206,14 +206,11 @@ async def test_both_sides_report_a_seed_with_only_a_removed_key(open_cluster, au
     assert reports >= {("one", A), ("three", B)}
 
 
-async def test_seed_reports_once_that_another_seeds_port_stays_closed(open_cluster, autojump_clock, caplog):
+async def test_rollout_that_lists_both_ports_forms_one_cluster(open_cluster, autojump_clock):
     async with open_cluster() as cluster:
         await cluster.start("one", "a", seeds=["one", "two"])
-        await cluster.start("two", "a", bind="0.0.0.0:7000", seeds=["one:7000", "two:7000"])
-        await trio.sleep(15)
-        assert caplog.text == ""
-        await trio.sleep(300)
-    assert sorted(record.address for record in caplog.records) == ["10.0.0.1:7000", "10.0.0.2:7946"]
+        await cluster.start("two", "a", bind="0.0.0.0:7000", seeds=["one:7000", "two:7000", "one", "two"])
+        assert cluster.state("one", "two") == ({A}, {2})
 
 
 async def test_peers_report_a_machine_that_was_restored_from_a_snapshot(
