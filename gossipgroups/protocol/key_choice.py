@@ -65,11 +65,14 @@ class KeyChoice:
         accepted = {
             packed: unpack_key_ids(packed) or (PLAIN.id,) for packed in {peer.key_ids for peer in peers}
         }
-        shared = [key_id for key_id in ring.ids if all(key_id in ids for ids in accepted.values())]
+        advertised = dict(zip(ring.ids, unpack_key_ids(ring.packed_ids), strict=True))  # 0000 reads as plain
+        shared = [
+            key_id for key_id in ring.ids if all(advertised[key_id] in ids for ids in accepted.values())
+        ]
         replied = [key_id for key_id in shared if any(key_id == used for used, _ in self._contacted.values())]
         # While `plain` is accepted, anyone can register a peer without keys, which must not end encryption.
         usable = [key_id for key_id in shared if key_id != PLAIN.id or key_id in (current, ring.ids[0])]
         chosen = next(iter(replied or usable), current if current in ring.ids else ring.ids[0])
-        lacking = (peer.name for peer in peers if ring.ids[0] not in accepted[peer.key_ids])
+        lacking = (peer.name for peer in peers if advertised[ring.ids[0]] not in accepted[peer.key_ids])
         self.waits_for = () if chosen == ring.ids[0] else tuple(sorted(lacking))
         return ring.use(chosen)

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from contextlib import suppress
 from contextvars import ContextVar, copy_context
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
 import trio
 
@@ -21,9 +21,6 @@ from gossipgroups.testing.threads.turns import clock_offset, here
 from gossipgroups.testing.virtual_loop import STOP_GRACE, Killed, VirtualLoop
 from gossipgroups.transport.network import current_network, in_asyncio
 
-if TYPE_CHECKING:
-    from gossipgroups.testing.network import SimulatedNetwork
-
 __tracebackhide__ = True  # pytest shows the program's and the check's frames
 
 T = TypeVar("T")
@@ -34,13 +31,14 @@ class Process:
 
     def __init__(
         self,
-        network: SimulatedNetwork,
+        network: Any,
         host: str,
         loop: VirtualLoop | ThreadedProgram | None,
         member_id: str,
         offsets: Mapping[str, float],
     ) -> None:
         self.network = network
+        """The `SimulatedNetwork`, whose module imports this one."""
         self.host = host
         self.loop = loop
         self.thread = threading.current_thread()

@@ -58,6 +58,7 @@ def ready(process: Process) -> str:
 def check(*arguments: str) -> dict[str, list[str]]:
     """Run `check` and return the causes by level, with all messages under "text"."""
     result = invoke("check", *arguments, "--json")
+    assert result.stdout, (result.stderr, result.exception)
     report = json.loads(result.stdout)
     found: dict[str, list[str]] = {"wrong": [], "note": [], "ok": [], "text": []}
     for finding in report["findings"]:

@@ -59,6 +59,7 @@ def test_view_with_binary_data_is_one_line_of_ascii_json():
         "left": ["gone"],
         "converged": True,
         "busy": [],
+        "addresses": {},
     }
 
 

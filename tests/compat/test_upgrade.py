@@ -69,6 +69,10 @@ def test_rolling_upgrade_and_rollback(released: Release, tmp_path: Path, has_key
         change_groups(group, "d", "b")
         if has_keys:
             group.check_keys([second, first])
+            third = PRESENT.run_cli("keys", "add", keys).strip()
+            group.check_keys([second, first, third])
+            PRESENT.run_cli("keys", "remove", keys, first)
+            group.check_keys([second, third])
         group.kill("b")
         group.check()
         group.start("b", PRESENT)

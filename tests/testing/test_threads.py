@@ -74,7 +74,7 @@ def started(function, *args, **options):
 @pytest.fixture(autouse=True)
 def _nothing_is_left_behind():
     def state():
-        return time.sleep, sleep, threading.Lock, queue.SimpleQueue, threading.Thread.join, socket.socket.bind
+        return time.sleep, sleep, threading.Lock, queue.SimpleQueue, threading.Thread.join, socket.socket.recv
 
     before, threads = state(), set(threading.enumerate())
     yield

@@ -206,7 +206,8 @@ def quoted_header(quoted_untrusted: bytes) -> bytes | None:
 
 def quoted_key_id(datagram_untrusted: bytes) -> str:
     """Return the unauthenticated id of the key that encrypts a datagram."""
-    return datagram_untrusted[1 : 1 + KEY_ID_BYTES].hex() if datagram_untrusted[0] == SEALED else PLAIN.id
+    is_sealed = datagram_untrusted[:1] == _VERSIONS[SEALED]
+    return datagram_untrusted[1 : 1 + KEY_ID_BYTES].hex() if is_sealed else PLAIN.id
 
 
 def for_any_cluster(seal: Seal) -> Seal:

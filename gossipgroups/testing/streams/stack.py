@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 from random import Random
-from typing import TYPE_CHECKING
+from typing import Any
 
 import trio
 
@@ -13,9 +13,6 @@ from gossipgroups.protocol.ids import Address
 from gossipgroups.testing.connections import Action
 from gossipgroups.testing.hosts import ANY, Hosts
 from gossipgroups.testing.sockets import SimulatedUdp
-
-if TYPE_CHECKING:
-    from gossipgroups.testing.streams.tcp_socket import Socket
 
 EPHEMERAL_PORTS = range(32_768, 61_000)
 """Linux's default `ip_local_port_range`."""
@@ -30,7 +27,7 @@ class TcpStack:
 
     def __init__(self, udp: SimulatedUdp, hosts: Hosts) -> None:
         self.hosts = hosts
-        self.bound: dict[int, list[Socket]] = {}
+        self.bound: dict[int, list[Any]] = {}
         """The open sockets that have bound each port, on any host."""
         self.served: set[int] = set()
         """The ports on which any program has listened."""
@@ -46,7 +43,7 @@ class TcpStack:
         """Return whether an address means the same host, wherever it is used."""
         return address.startswith("127.") and not self.hosts.is_simulated(address)
 
-    def sockets_at(self, host: str, address: Address) -> list[Socket]:
+    def sockets_at(self, host: str, address: Address) -> list[Any]:
         """Return a host's sockets whose bound addresses overlap this one."""
         return [
             socket

@@ -24,6 +24,7 @@ from gossipgroups.testing.connections import Action
 from gossipgroups.testing.hosts import ANY, LOOPBACK
 from gossipgroups.testing.process import Process
 from gossipgroups.testing.real_sockets import refuse
+from gossipgroups.testing.streams.stack import TcpStack
 
 WINDOW = 1 << 20
 """Bytes that a socket can send before its peer reads them."""
@@ -81,7 +82,8 @@ class Socket(socket.socket):
 
     def open(self, process: Process) -> Socket:
         """Initialise the socket for a process, and return it."""
-        self.process, self._stack = process, process.network._tcp_stack
+        self.process = process
+        self._stack: TcpStack = process.network._tcp_stack
         self.on_change: Callable[[], object] = lambda: None
         self.name = self._peer_name = Address(ANY, 0)
         self.is_closed = self.did_shut_down = False
