@@ -192,7 +192,10 @@ def _show_keys(connection: Connection, selector: str | None, as_json: bool) -> N
     for row in () if as_json else rows:
         if row["lacked_by"] and not row["used_by"]:
             waited_for = name_list(tuple(names[node_id] for node_id in row["lacked_by"]))
-            print(f"A switch to key {row['key_id']} waits for {waited_for}.")
+            print(f"No node switches to key {row['key_id']} while {waited_for} lack(s) it.")
+        if 0 < len(row["used_by"]) < len(live):
+            users = name_list(tuple(names[node_id] for node_id in row["used_by"]))
+            print(f"Do not remove key {row['key_id']} while {users} use(s) it.")
         if row["used_by"] and row["lacked_by_dead"]:
             absent = name_list(tuple(names[node_id] for node_id in row["lacked_by_dead"]))
             print(f"Not counted, because dead: {absent}. Any that still runs needs key {row['key_id']}.")

@@ -84,7 +84,7 @@ def warn_about_cluster_name(cluster: str) -> None:
         logger.warning(
             "cluster name %(cluster)r contains quotes, whitespace or control characters; they are part of "
             "the name, so nodes that omit them are in a different cluster",
-            cluster=HIDDEN if looks_like_key(cluster) else cluster,
+            cluster=HIDDEN if looks_like_key(cluster) else shown_cluster(cluster),
         )
     elif "=" in cluster.partition("&")[2]:
         logger.warning(

@@ -30,7 +30,7 @@ _OTHERS = {0o000: "", 0o004: "read", 0o002: "changed", 0o006: "read and changed"
 """Descriptions of the permission bits for other users."""
 # O_NONBLOCK stops `open` from hanging on a FIFO. Windows has no FIFOs.
 _READ_FLAGS = os.O_RDONLY | getattr(os, "O_NONBLOCK", 0) | getattr(os, "O_BINARY", 0)
-_KEY = re.compile(r"[A-Za-z0-9+/]{43}=")
+_KEY, _APPENDED_KEY = re.compile(r"[A-Za-z0-9+/]{43}="), re.compile(r"[A-Za-z0-9+/]{44,}=")
 FILE_BYTES = 65_536
 """Size limit for a key file. Real ones are far smaller."""
 
@@ -181,7 +181,8 @@ def _parse(origin: str, content: bytes) -> KeyRing:
         raise InvalidValue(f"{origin}: {error}") from None
     for number, line in enumerate(text.splitlines(), 1):
         # A file that earlier releases read must still open, and the comment may name a retired key.
-        if not line.lstrip().startswith("#") and not all(key in ring.text for key in _KEY.findall(line)):
+        pattern = _APPENDED_KEY if line.lstrip().startswith("#") else _KEY
+        if not all(key in ring.text for key in pattern.findall(line)):
             logger.warning(
                 "%(origin)s: a key in the comment of line %(line)d is ignored; put each key on its own line",
                 origin=origin,

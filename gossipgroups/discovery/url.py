@@ -314,7 +314,12 @@ def _redacted_error(redacted: str) -> InvalidValue:
 def shown_cluster(cluster: str) -> str:
     """Return a cluster name without the value of any URL option that has slipped into it."""
     option = re.search("&[^=]*=", cluster)
-    return without_password(cluster) if option is None else f"{cluster[: option.end()]}…"
+    shown = cluster if option is None else cluster[: option.start()]
+    return (
+        without_password(shown)
+        if without_password(shown) != shown or option is None
+        else f"{shown}{option[0]}…"
+    )
 
 
 def cluster_hint(seeds: tuple[str, ...], cluster: str) -> str:

@@ -5,7 +5,7 @@ while the ring has it. The accepted keys are always exactly the ring's, so no pe
 
 A starting node knows nothing about its seeds' keys, and a peer that was declared dead may lack the current
 one. `Contacts` therefore repeats pings to them under the other keys, and a peer that replies counts as live
-for long enough to join.
+for long enough to join. So does a peer that keeps contacting a node that is alone, such as a restarted seed.
 """
 
 from __future__ import annotations
@@ -16,7 +16,10 @@ from gossipgroups.protocol.registers import NodeRegister
 from gossipgroups.protocol.state import State
 
 CONTACT_SECONDS = 10.0
-"""How long the reply of a peer that is not live counts."""
+"""How long a peer that is not live counts after its reply or its departure."""
+STRANGER_SECONDS = 6.0
+"""How long an unknown peer must have been heard. A start with outdated keys fails sooner by default."""
+MAX_STRANGERS = 64
 
 
 class KeyChoice:
@@ -30,14 +33,20 @@ class KeyChoice:
         """The names of the live nodes whose lack of the first key keeps it from being used."""
         self.is_outdated = False
         self._contacted: dict[NodeId, tuple[str, float]] = {}
-        """The key in each reply, and when it expires."""
+        """The key of each peer that counts although it is not live, and until when."""
+        self._strangers: dict[NodeId, float] = {}
+        """When each was first heard."""
+        self._current = ""
 
     def prefer(self, ring: KeyRing | None) -> None:
         """Replace the configured ring."""
         self.preferred, self.waits_for, self.is_outdated = ring, (), False
 
-    def node_changed(self, old: NodeRegister | None, new: NodeRegister) -> None:
+    def node_changed(self, old: NodeRegister | None, new: NodeRegister, now: float) -> None:
         """Note a merged register."""
+        if old is not None and old.name in self.waits_for and not new.status.live:
+            # It must be able to read the confirmation of its leave, and may be restarting.
+            self._contacted[old.node_id] = self._current, now + CONTACT_SECONDS
         if self.preferred is not None and len(self.preferred.keys) > 1:
             self.is_outdated |= old is None or (old.key_ids, old.status.live) != (
                 new.key_ids,
@@ -51,6 +60,14 @@ class KeyChoice:
         if self.preferred is not None and (is_starting or is_returning):
             self._contacted[sender] = key_id, now + CONTACT_SECONDS
             self.is_outdated = True
+
+    def on_stranger(self, sender: NodeId, key_id: str, now: float) -> None:
+        """Note the key of a datagram that arrived while this node was alone."""
+        if len(self._strangers) >= MAX_STRANGERS:
+            self._strangers.clear()
+        is_running = now - self._strangers.setdefault(sender, now) >= STRANGER_SECONDS
+        if is_running and key_id not in (PLAIN.id, self._current):
+            self._contacted[sender], self.is_outdated = (key_id, now + CONTACT_SECONDS), True
 
     def choose(self, ring: KeyRing, current: str, now: float) -> KeyRing:
         """Return `ring`, with the key to use first. `current` is the key that is in use."""
@@ -72,7 +89,9 @@ class KeyChoice:
         replied = [key_id for key_id in shared if any(key_id == used for used, _ in self._contacted.values())]
         # While `plain` is accepted, anyone can register a peer without keys, which must not end encryption.
         usable = [key_id for key_id in shared if key_id != PLAIN.id or key_id in (current, ring.ids[0])]
-        chosen = next(iter(replied or usable), current if current in ring.ids else ring.ids[0])
+        chosen = self._current = next(
+            iter(replied or usable), current if current in ring.ids else ring.ids[0]
+        )
         lacking = (peer.name for peer in peers if advertised[ring.ids[0]] not in accepted[peer.key_ids])
         self.waits_for = () if chosen == ring.ids[0] else tuple(sorted(lacking))
         return ring.use(chosen)

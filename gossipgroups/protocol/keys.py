@@ -29,8 +29,10 @@ MAX_KEYS = 8
 _TEXT = re.compile(r"[A-Za-z0-9+/]{40,44}={0,2}")
 _DELIMITERS = [re.compile(marks) for marks in (r"[\s#]+", r"[\s#:,;@?&'\"()=]+", r"[\s#:,;@?&'\"()=/]+")]
 """Delimiters that may surround a key. Some also occur in base64, so each set is tried separately."""
+_BREAK = r"(?:[\s,;]|\\[rn])*+"
 _FOLDED = re.compile(
-    r" ([0-9a-f]{4}|not encrypted)(?:[\s,]|\\[rn])*+((?:[A-Za-z0-9+/]{43}=|plain)\s*(?:#.*)?)"
+    rf" ([0-9a-f]{{4}}|not encrypted){_BREAK}"
+    rf"([A-Za-z0-9+/]{{43}}=|plain(?=  # not encrypted)){_BREAK}(?:#(.*))?"
 )
 """The comment that `KeyRing.text` writes, and a further line whose line break was lost or escaped."""
 _ID = re.compile(f"[0-9a-f]{{{2 * KEY_ID_BYTES}}}")
@@ -131,6 +133,7 @@ class KeyRing:
 
     __slots__ = ("keys",)
 
+    @hides_variables
     def __init__(self, keys: Iterable[Key]) -> None:
         self.keys: tuple[Key, ...] = tuple(keys)
         if not self.keys:
@@ -160,9 +163,8 @@ class KeyRing:
                 except InvalidValue as error:
                     raise InvalidValue(f"line {number}: {error}") from None
                 folded = _FOLDED.fullmatch(comment)
-                bare, _, comment = (folded[2] if folded and folded[1] == _label(keys[-1]) else "").partition(
-                    "#"
-                )
+                is_folded = folded is not None and folded[1] == _label(keys[-1])
+                bare, comment = (folded[2], folded[3] or "") if folded and is_folded else ("", "")
         return cls(keys)
 
     @property
@@ -189,11 +191,13 @@ class KeyRing:
         """Return a ring with `key` added for decryption only, or this ring if it already has the key."""
         return self if key in self.keys else KeyRing((*self.keys, key))
 
+    @hides_variables
     def use(self, key_id: str) -> KeyRing:
         """Return a ring with `key_id` as its primary key. Raises `UnknownKey`."""
         key = self._find(key_id)
         return KeyRing((key, *(other for other in self.keys if other is not key)))
 
+    @hides_variables
     def remove(self, key_id: str) -> KeyRing:
         """Return a ring without `key_id`. Raises `UnknownKey`, or `KeyInUse` for the primary key."""
         key = self._find(key_id)

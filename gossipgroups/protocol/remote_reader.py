@@ -49,7 +49,7 @@ from gossipgroups.protocol.wire.messages import (
     YourAddress,
 )
 from gossipgroups.protocol.wire.outbox import Outbox
-from gossipgroups.protocol.wire.seal import Seal
+from gossipgroups.protocol.wire.seal import KeyedSeal, Seal, quoted_key_id
 
 MAX_IDLE_REPLIES = 4
 """Consecutive replies without changes after which no more departed nodes are expected."""
@@ -96,10 +96,16 @@ class Observer:
             self._request(self.node)
             return
         for address in seeds:
-            number = self._numbers.draw()
+            is_retry, number, peer = (
+                address in self._pings.values(),
+                self._numbers.draw(),
+                Peer(WILDCARD_ID, address),
+            )
             self._pings[number] = address
-            self._outbox.add(Peer(WILDCARD_ID, address), pack_section(Proof(NO_COOKIE)))
-            self._outbox.add(Peer(WILDCARD_ID, address), pack_section(Ping(number, 0, 0)))
+            sections = [pack_section(Proof(NO_COOKIE)), pack_section(Ping(number, 0, 0))]
+            self._outbox.add_together(peer, sections)
+            if is_retry:  # a rotation may not have reached that node
+                self._outbox.add_under_other_keys(peer, *sections)
 
     def receive(self, datagram_untrusted: bytes, now: float) -> None:
         """Process a datagram. Raises `BadPacket`."""
@@ -112,6 +118,8 @@ class Observer:
             if isinstance(section, Cookie) and section.number in self._pings and self.node is None:
                 self.node = Peer(header.sender, self._pings[section.number])
                 self._cookie = section.cookie
+                if isinstance(seal := self._seal, KeyedSeal):
+                    seal.use(seal.ring.use(quoted_key_id(datagram_untrusted)))
                 self._request(self.node)
             elif self.node is not None and header.sender == self.node.node_id:
                 self._handle(section, self.node, now)

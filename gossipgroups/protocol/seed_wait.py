@@ -13,7 +13,7 @@ from collections.abc import Collection
 from math import inf
 
 from gossipgroups.protocol.backoff import backoff
-from gossipgroups.protocol.ids import Address, Peer
+from gossipgroups.protocol.ids import WILDCARD_ID, Address, NodeId, Peer
 from gossipgroups.protocol.phases import Input, StartPhase
 
 MAX_HOPS = 4
@@ -44,7 +44,7 @@ class SeedWait:
         """Whether the node sends only to its seeds until one replies."""
         self.missing_key: str = ""
         """The id of a key that this node lacks, and with which a peer has recently answered it."""
-        self._missing_until = inf
+        self._missing_from, self._missing_until = WILDCARD_ID, inf
         self.hops: int = 0
         self.deadline: float = inf
         """When `update` must be called even if no datagram arrives."""
@@ -59,11 +59,16 @@ class SeedWait:
         """Restart the wait, because a seed is still sending registers."""
         self._waiting_since = inf
 
-    def on_missing_key(self, key_id: str, until: float) -> None:
+    def on_missing_key(self, sender: NodeId, key_id: str, until: float) -> None:
         """Rule out a cold start until this time, because a cluster exists that this node cannot read."""
         if self._start.is_waiting:
-            self.missing_key, self._missing_until = key_id, until
+            self.missing_key, self._missing_from, self._missing_until = key_id, sender, until
             self.extend_wait()
+
+    def on_readable(self, sender: NodeId) -> None:
+        """Forget the missing key if its user has changed to a shared one."""
+        if sender == self._missing_from:
+            self.missing_key = ""
 
     def on_ack(self, seed: Peer, hops: int | None) -> None:
         """Record the hop count in a seed's ack, or `None` if the ack was unmarked."""

@@ -245,7 +245,9 @@ class NodeDriver:
             if self._node.keys is None:
                 raise InvalidValue("this coordinator was started without keys; start it with keys=…")
             preferred = self._node.key_choice.preferred
-            keys = call.change(preferred or self._node.keys, self._handle.snapshot)
+            keys = call.change(self._node.keys, self._handle.snapshot)
+            if call.force is None and preferred is not None and preferred.ids[0] in keys.ids:
+                keys = keys.use(preferred.ids[0])  # a delayed switch remains due
             self.use_keys(
                 keys, waits_for_peers=preferred is not None if call.force is None else not call.force
             )

@@ -22,8 +22,8 @@ DROP_ADVICE = {
     ),
     "sealed": "it is encrypted, but this node has no keys; start this node with the cluster's key file",
     "unknown key": (
-        "it is encrypted with an unknown key, so the sender is in a separate cluster; add the key "
-        "here, or give the sender the current keys"
+        "it is encrypted with an unknown key; add the key here, or remove it from the sender. Nodes that "
+        "share no key are separate clusters"
     ),
     "forged": "it failed authentication: it is forged, or the sender has a different cluster name",
     "cluster or checksum": (
@@ -96,10 +96,9 @@ class DropLog:
         if self._is_new(reason, source.host, now) or count == 10 ** (len(str(count)) - 1):
             key = quoted_key_id(datagram_untrusted) if reason == "unknown key" else None
             detail = "" if sender is None else ", claiming to be node %(node)r (%(node_id)s)"
-            detail += "" if key is None else " with key %(key)s"
             logger.warning(
                 "coordinator %(coordinator)r dropped %(count)d datagram(s), the last from "
-                f"%(address)s{detail}: {DROP_ADVICE[reason]}",
+                f"%(address)s{detail}: {DROP_ADVICE[reason]}" + (" (key %(key)s)" if key else ""),
                 coordinator=self._name,
                 count=count,
                 address=source,

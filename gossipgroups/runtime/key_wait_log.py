@@ -23,12 +23,16 @@ class KeyWaitLog:
         """Warn if this node does not use its first key, because peers lack it."""
         choice = self._choice
         if not choice.waits_for:
+            if self._remind_at > -inf:
+                logger.info(
+                    "coordinator %(coordinator)r no longer delays its key switch", coordinator=self._name
+                )
             self._remind_at = -inf
         elif now >= self._remind_at and choice.preferred is not None:
             self._remind_at = now + REMINDER_INTERVAL
             logger.warning(
                 "key %(key)s is missing on %(nodes)s, so coordinator %(coordinator)r does not use it yet; "
-                "add it there before you remove any key",
+                "update the key files that are behind",
                 coordinator=self._name,
                 key=choice.preferred.ids[0],
                 nodes=name_list(choice.waits_for),

@@ -20,6 +20,7 @@ ACL = "system.posix_acl_access"
 @pytest.mark.parametrize("separator", [" ", "", "\\n", "\\r\\n", ", ", "\t"])
 def test_keys_after_lost_line_breaks_are_read(separator):
     assert gg.KeyRing.parse(RING.text.replace("\n", separator)) == RING
+    assert gg.KeyRing.parse(f"{OLD.text}  # {OLD.id}{separator}{NEW.text}{separator}").keys == (OLD, NEW)
 
 
 @pytest.mark.parametrize(
@@ -28,9 +29,10 @@ def test_keys_after_lost_line_breaks_are_read(separator):
         (f"{NEW.text}  # replaces {OLD.text}", True),
         (f"{NEW.text}  # {OLD.id} {OLD.text}", True),
         (f"{NEW.text}\n# {OLD.text}", False),
-        (f"{NEW.text}  # {NEW.id} plain text", False),
+        (f"{NEW.text}  # {NEW.id} plain", False),
+        (f"# next key{OLD.text}  # {OLD.id}\n{NEW.text}", True),
     ],
-    ids=range(4),
+    ids=range(5),
 )
 def test_key_in_another_comment_is_not_accepted(text, is_reported, monkeypatch, caplog):
     monkeypatch.setenv("SHOP_KEYS", text)
@@ -75,6 +77,8 @@ async def open_with(keys):
     "fail",
     [
         lambda: gg.Key(OLD.text),
+        lambda: gg.KeyRing([OLD.text]),
+        lambda: RING.use(OLD.text),
         lambda: gg.Key.parse(OLD.text + "!"),
         lambda: gg.KeyRing.parse(RING.text + "<no value>"),
         lambda: gg.KeyFile("keys").read(),
@@ -101,7 +105,12 @@ def test_variables_of_a_traceback_hold_no_secret(fail, tmp_path, monkeypatch):
 
 @pytest.mark.parametrize(
     "path",
-    ["prod&lock=redis%3A%2F%2F%3Ahunter2%40host", "prod&password=hunter2", "prod?db=redis://:hunter2@host"],
+    [
+        "prod&lock=redis%3A%2F%2F%3Ahunter2%40host",
+        "prod&password=hunter2%20",
+        "prod;password=hunter2&db=1",
+        "prod?db=redis://:hunter2@host",
+    ],
 )
 def test_no_repr_or_log_line_shows_a_password(path, caplog):
     caplog.set_level("INFO")

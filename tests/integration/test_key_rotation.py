@@ -124,6 +124,39 @@ async def test_peer_that_was_cut_off_during_the_wait_returns(open_cluster, autoj
         assert cluster.state(*HOSTS[:3]) == ({A}, {3})
 
 
+@pytest.mark.parametrize("cause", ["sole seed", "outage"])
+async def test_node_that_started_alone_with_the_new_key_merges(open_cluster, autojump_clock, cause):
+    async with open_cluster() as cluster:
+        await cluster.start("two", "a", seeds=["one"] if cause == "sole seed" else (), start_alone=True)
+        cluster.network.partition({"one"})
+        await cluster.start("one", "ba", seeds=["one"] if cause == "sole seed" else ["one", "two"])
+        cluster.network.heal()
+        await trio.sleep(15)
+        assert cluster.state("one", "two") == ({A}, {2})
+
+
+async def test_seeds_that_share_a_key_start_together(open_cluster, autojump_clock):
+    async with open_cluster() as cluster:
+        async with trio.open_nursery() as nursery:
+            for host, keys in zip(HOSTS, ("a", "a", "ba"), strict=False):
+                nursery.start_soon(cluster.start, host, keys)
+        await trio.sleep(3)
+        assert cluster.state(*HOSTS[:3]) == ({A}, {3})
+
+
+@pytest.mark.parametrize(("downtime", "key"), [(5, A), (15, B)])
+async def test_wait_outlasts_a_quick_restart_of_the_peer(open_cluster, autojump_clock, downtime, key):
+    async with open_cluster("a", "ba", "ba") as cluster:
+        with pytest.raises(gg.KeyInUse):
+            await cluster.nodes["two"].remove_key(A, force=True)
+        await cluster.nodes["two"].add_key(gg.Key(b"c" * 32))
+        await trio.sleep(5)
+        cluster.network.crash("one")
+        await trio.sleep(downtime)
+        assert cluster.state("two", "three") == ({key}, {2})
+        assert (await cluster.start("one", "a") is None) is (key == A)
+
+
 async def test_peer_without_the_key_cannot_end_encryption_and_a_forced_key_stays(
     open_cluster, autojump_clock
 ):

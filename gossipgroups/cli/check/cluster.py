@@ -11,6 +11,7 @@ from gossipgroups.cli.check.questions import ProbeKind
 from gossipgroups.cli.check.running import NodeReport, unreachable
 from gossipgroups.errors import name_list
 from gossipgroups.protocol.ids import WILDCARD_ID, Address, NodeId
+from gossipgroups.protocol.keys import PLAIN
 from gossipgroups.protocol.registers import PROTOCOLS, NodeRegister
 from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.protocol.status import Status
@@ -137,11 +138,17 @@ def diagnose_state(snapshot: Snapshot, settings: ProbeSettings) -> Iterator[Find
             Cause.VERSION,
             f"{len(old)} of {len(live)} nodes run an older, compatible release: {name_list(old)}",
         )
+    if PLAIN.id not in settings.key_ids and (
+        accepting := tuple(
+            node.name for node in snapshot.nodes() if node.status.live and PLAIN.id in node.key_ids
+        )
+    ):
+        yield note(Cause.KEYS, f"node(s) {name_list(accepting)} still accept 'plain', so anyone can join")
     if settings.key_ids and (without := snapshot.without_key(settings.key_ids[0])):
         yield error(
             Cause.KEYS,
-            f"the local primary key {settings.key_ids[0]} is missing on node(s) {name_list(without)}: add "
-            "it to their key files. Until then, nodes keep using an older key if they still have one",
+            f"the local primary key {settings.key_ids[0]} is missing on node(s) {name_list(without)}: update "
+            "the key files that are behind",
         )
 
 

@@ -128,7 +128,9 @@ async def diagnose(connection: Connection, selector: str | None) -> list[Finding
     findings += diagnose_start(start, node)
     # A key mismatch, which `diagnose_start` already reported, would also fail the probe of our own address.
     shares_keys = (
-        node is None or node.key_ids == start.key_ids or not {*node.key_ids}.isdisjoint(start.key_ids)
+        node is None
+        or node.key_ids == start.key_ids
+        or {*node.key_ids[:1], *start.key_ids[:1]} <= {*node.key_ids} & {*start.key_ids}
     )
     # A node that waits for a seed in the background answers nobody else.
     is_starting = own is not None and own.state.get("phase") == "starting"

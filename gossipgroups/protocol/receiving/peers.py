@@ -55,7 +55,7 @@ class PeerLifecycle:
         self.views.moves += old is not None and old.address != new.address
         if new.node_id == self.state.me:
             return
-        self.keys.node_changed(old, new)
+        self.keys.node_changed(old, new, now)
         was_suspect = old is not None and old.status is Status.SUSPECT
         self.stats.suspicions += new.status is Status.SUSPECT and not was_suspect
         if was_suspect or new.status is not Status.ALIVE:
@@ -73,7 +73,7 @@ class PeerLifecycle:
         left = register.become(Status.LEFT)
         self.detector.connections.node_changed(register, left)
         self.detector.status_changed(left, now)
-        self.keys.node_changed(register, left)
+        self.keys.node_changed(register, left, now)
         self.expired(register.node_id)
 
     def expired(self, node_id: NodeId) -> None:

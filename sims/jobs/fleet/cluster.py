@@ -70,6 +70,7 @@ class Fleet(Cluster):
         self.splits: list[Episode] = []
         """The episodes in which a started pod that was present lacked another. `host` names both."""
         self.warnings: list[str] = []
+        """Those since the last rotation step began."""
         self._slots: dict[str, Pod] = {}
         self._files: KeyFiles | None = None
         self._rng = Random(f"pods {case.seed}")
@@ -234,6 +235,7 @@ class Fleet(Cluster):
             case cases.Leave(kind, slot):
                 self._leave(self._slots[slot], kind)
             case cases.Distribute(keys, delays) if self._files:
+                self.warnings.clear()
                 self._files.distribute(keys, delays, self._nursery)
             case cases.Verify() if self._files:
                 await self._verify(self._files)

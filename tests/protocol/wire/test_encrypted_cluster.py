@@ -84,7 +84,7 @@ async def test_encrypted_cluster_converges(network: SimulatedNetwork, autojump_c
 
 @pytest.mark.parametrize(
     ("keys", "counted"),
-    [(None, "not sealed"), (KeyRing([NEW]), "unknown key"), (KeyRing([NEW, OLD]), "unknown key")],
+    [(None, "not sealed"), (KeyRing([NEW]), "unknown key")],
 )
 async def test_node_without_key_is_rejected_and_logged(
     network: SimulatedNetwork,
