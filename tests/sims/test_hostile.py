@@ -101,6 +101,7 @@ async def test_unencrypted_cluster_withstands_attacks() -> None:
 
 @pytest.mark.long
 @pytest.mark.usefixtures("_no_network")
+@pytest.mark.harness
 async def test_relay_records_traffic_when_namespaces_are_unavailable() -> None:
     found = await attack("misshapen", "forged source", "connections", "replays", keyed=True)
     malformed, replays = assault(found["misshapen"]), assault(found["replays"])

@@ -509,6 +509,7 @@ def test_real_run_refuses_what_it_cannot_reproduce(flags: str) -> None:
     assert unsupported(scenario_of(flags))
 
 
+@pytest.mark.harness
 def test_real_run_reports_the_same_phases() -> None:
     if reason := unavailable_reason():
         pytest.skip(reason)
