@@ -11,7 +11,7 @@ from typing import Any, Self
 
 from gossipgroups.errors import CoordinatorClosed, InvalidValue, shortened
 from gossipgroups.ownership import OwnedKey, Owners
-from gossipgroups.protocol.convergence.view_reports import Report
+from gossipgroups.protocol.convergence.view_reports import ViewReport
 from gossipgroups.protocol.groups.view import capabilities_of
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.registers import MembershipRegister
@@ -97,7 +97,7 @@ class ViewStream:
         self._following = handle.send(FollowGroup(group)).result
         self._version: Version | None = None
         """The last version that was read from the feed."""
-        self._yielded: Report | None = None
+        self._yielded: ViewReport | None = None
         self._closed: Future[None] = Future()
 
     def __repr__(self) -> str:
@@ -173,7 +173,7 @@ class ViewStream:
         self._version = feed.latest if first.replaced.done() else first
         return self._view_of(self._version.report)
 
-    def _view_of(self, report: Report) -> View | None:
+    def _view_of(self, report: ViewReport) -> View | None:
         """Compare a report with the last one yielded, and return `None` if it must be skipped."""
         records, previous = report.records, self._yielded
         if previous is None and len(records) < self._min_members:
@@ -204,11 +204,11 @@ class ViewStream:
         )
 
 
-def _address_of(report: Report, record: MembershipRegister) -> Address:
+def _address_of(report: ViewReport, record: MembershipRegister) -> Address:
     return report.addresses[record.node_id]
 
 
-def _busy_members(report: Report) -> frozenset[str]:
+def _busy_members(report: ViewReport) -> frozenset[str]:
     if not report.busy:
         return frozenset()
     return frozenset(member for member, record in report.records.items() if record.node_id in report.busy)

@@ -29,12 +29,12 @@ class TooManyHungCalls(RuntimeError):
 
 
 @dataclass(eq=False)
-class _Call:
+class _Lookup:
     key: object
     is_abandoned: bool = False
 
 
-_running: set[_Call] = set()
+_running: set[_Lookup] = set()
 _active: trio.lowlevel.RunVar[trio.CapacityLimiter] = trio.lowlevel.RunVar("gossipgroups.discovery_calls")
 
 if hasattr(os, "register_at_fork"):
@@ -46,7 +46,7 @@ async def run_in_thread(function: Callable[[], T], *, key: object) -> T:
 
     Raises `TooManyHungCalls`, or another `RuntimeError` if no thread can be started.
     """
-    call = _Call(key)
+    call = _Lookup(key)
 
     def run() -> T:
         _running.add(call)

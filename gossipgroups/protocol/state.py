@@ -59,7 +59,7 @@ class State:
         self.changed_groups: set[str] = set()
         """Groups whose register or view changed. Cleared by the next `Snapshot`."""
         self.unreported_groups: dict[str, None] = {}
-        """Groups whose register changed since the last root report, oldest first. Cleared by `Reports`."""
+        """Groups whose register changed since the last root report, oldest first. The reporter clears it."""
         self._version_1_nodes = 0  # until 0.1.0
         """Number of live nodes that support only protocol version 1."""
         self.nodes_changed: bool = False

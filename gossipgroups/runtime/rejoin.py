@@ -20,7 +20,7 @@ from gossipgroups.runtime.calls import Operation
 from gossipgroups.runtime.handle import NodeHandle
 
 
-class _Membership(NamedTuple):
+class _SuspendedJoin(NamedTuple):
     join: Join
     """The command that restores the membership."""
     queued: Operation | None = None
@@ -38,7 +38,7 @@ class Rejoiner:
         self._member = handle.settings.name
         self._local = local
         self._flush = flush
-        self._suspended: dict[str, _Membership] = {}
+        self._suspended: dict[str, _SuspendedJoin] = {}
         handle.expired_groups = self._suspended.keys()
         self._restored: set[str] = set()
         """Groups that were rejoined, and that the application has not joined or left since."""
@@ -86,23 +86,25 @@ class Rejoiner:
                     return replace(operation, command=Update(group, member, capabilities))
         return operation
 
-    def _memberships(self) -> dict[str, _Membership]:
+    def _memberships(self) -> dict[str, _SuspendedJoin]:
         """Predict the memberships after all queued operations, by group."""
         queued = self._flush()
-        memberships: dict[str, _Membership] = {}
+        memberships: dict[str, _SuspendedJoin] = {}
         for group, view in self._handle.snapshot.views.items():
             record = view.get(self._member)
             if record is not None and record.node_id == self._handle.node_id and record.capabilities:
                 # The expiry may empty the group, which allows another process to delete it.
                 token = self._local.token_of(group, self._member)
-                memberships[group] = _Membership(Join(group, self._member, record.capabilities, True, token))
+                memberships[group] = _SuspendedJoin(
+                    Join(group, self._member, record.capabilities, True, token)
+                )
         for operation in queued:
             match operation.command:
                 case Join(group, self._member) as join:
-                    memberships.setdefault(group, _Membership(join, operation))
+                    memberships.setdefault(group, _SuspendedJoin(join, operation))
                 case Update(group, self._member, capabilities) if group in memberships:
                     previous, source = memberships[group]
-                    memberships[group] = _Membership(replace(previous, capabilities=capabilities), source)
+                    memberships[group] = _SuspendedJoin(replace(previous, capabilities=capabilities), source)
                 case Leave(group, self._member) as leave if group in memberships:
                     if leave.ends(memberships[group].join.token):
                         del memberships[group]

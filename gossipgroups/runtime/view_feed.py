@@ -6,8 +6,8 @@ from dataclasses import dataclass
 from typing import NamedTuple
 from weakref import WeakValueDictionary
 
-from gossipgroups.protocol.convergence.reports import Reports
-from gossipgroups.protocol.convergence.view_reports import Report
+from gossipgroups.protocol.convergence.reports import EventReporter
+from gossipgroups.protocol.convergence.view_reports import ViewReport
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.reactor.futures import Future
 from gossipgroups.runtime.calls import ResultCall
@@ -16,17 +16,17 @@ from gossipgroups.runtime.calls import ResultCall
 class Version(NamedTuple):
     """A report, and a future that completes when a newer one replaces it."""
 
-    report: Report
+    report: ViewReport
     replaced: Future[None]
 
 
 class ViewFeed:
     """The latest version of one group, shared by all readers. Keeping no backlog coalesces changes."""
 
-    def __init__(self, report: Report) -> None:
+    def __init__(self, report: ViewReport) -> None:
         self.latest: Version = Version(report, Future())
 
-    def publish(self, report: Report) -> None:
+    def publish(self, report: ViewReport) -> None:
         """Replace the latest version and wake the readers."""
         previous, self.latest = self.latest, Version(report, Future())
         previous.replaced.set_result(None)
@@ -42,7 +42,7 @@ class FollowGroup(ResultCall[tuple[Version, ViewFeed]]):
 class ViewFeeds:
     """The feeds of one node. A feed lives as long as a reader refers to it, so readers need no closing."""
 
-    def __init__(self, reports: Reports) -> None:
+    def __init__(self, reports: EventReporter) -> None:
         self._reports = reports
         self._feeds: WeakValueDictionary[str, ViewFeed] = WeakValueDictionary()
         reports.views.followed = self._feeds
@@ -79,5 +79,5 @@ class ViewFeeds:
                 else:
                     feed.publish(report)
 
-    def _updated(self, report: Report) -> Report:
+    def _updated(self, report: ViewReport) -> ViewReport:
         return self._reports.with_addresses(report._replace(busy=self._busy))

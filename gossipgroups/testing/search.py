@@ -28,7 +28,7 @@ from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn
 from gossipgroups.formatting.text import counted
 from gossipgroups.testing.search_batch import (
     TEARDOWN_TIMEOUT,
-    Batch,
+    Assignment,
     CaseResult,
     Collected,
     Message,
@@ -121,7 +121,7 @@ def search(
     deadline = time.time() + seconds
     end = first_seed + (sys.maxsize if cases is None else cases)
     batches = (
-        Batch(where, range(start, min(start + CASES_PER_BATCH, end)), deadline, timeout)
+        Assignment(where, range(start, min(start + CASES_PER_BATCH, end)), deadline, timeout)
         for start in range(first_seed, end, CASES_PER_BATCH)
     )
     inbox: SimpleQueue[Message | Outcome] = SimpleQueue()
@@ -171,7 +171,7 @@ def search(
 @contextmanager
 def _pool(
     workers: Where, emit: Callable[[Message], None]
-) -> Iterator[tuple[Callable[[Batch], Outcome], int]]:
+) -> Iterator[tuple[Callable[[Assignment], Outcome], int]]:
     """Yield a function that starts a batch, and the number of batches to keep in flight."""
     if workers.dask is not None:
         with workers.executor() as (cluster, jobs):

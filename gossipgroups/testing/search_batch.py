@@ -32,7 +32,7 @@ WATCHDOG_HEADER = "Timeout ("
 
 
 @dataclass(frozen=True, slots=True)
-class Batch:
+class Assignment:
     """The work of one pytest process: one case for each seed."""
 
     test: str
@@ -86,7 +86,7 @@ class Running:
 Message = Collected | Refused | CaseResult
 
 
-def run_batch(batch: Batch, emit: Callable[[Message], object], cancelled: threading.Event) -> None:
+def run_batch(batch: Assignment, emit: Callable[[Message], object], cancelled: threading.Event) -> None:
     """Run a batch, and pass each message to `emit` as it arrives.
 
     The schedule in progress at the deadline may finish, so that a hang is not mistaken for a pass.
@@ -120,7 +120,7 @@ def run_batch(batch: Batch, emit: Callable[[Message], object], cancelled: thread
             emit(_describe_exit(batch, latest, worker.returncode, _tail(log)))
 
 
-def batch_messages(batch: Batch) -> list[Message]:
+def batch_messages(batch: Assignment) -> list[Message]:
     """Run a batch and return all its messages, for executors that cannot stream them."""
     messages: list[Message] = []
     run_batch(batch, messages.append, threading.Event())
@@ -146,7 +146,7 @@ def _receive(
             return
 
 
-def _describe_exit(batch: Batch, latest: Message | Running | None, status: int, output: str) -> Message:
+def _describe_exit(batch: Assignment, latest: Message | Running | None, status: int, output: str) -> Message:
     """Blame an abnormal exit on the case in progress. Without one, the search cannot continue."""
     advice = ""
     if WATCHDOG_HEADER in output:

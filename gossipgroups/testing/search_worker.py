@@ -27,7 +27,7 @@ from hypothesis.errors import HypothesisException, Unsatisfiable
 from gossipgroups.errors import first_exception
 from gossipgroups.testing import strategies
 from gossipgroups.testing.schedule import Schedule, played
-from gossipgroups.testing.search_batch import Batch, CaseResult, Collected, Message, Refused, Running
+from gossipgroups.testing.search_batch import Assignment, CaseResult, Collected, Message, Refused, Running
 from gossipgroups.testing.steps import Wait
 
 SETTINGS = hypothesis.settings(
@@ -56,7 +56,7 @@ class EndOfCase(BaseException):
 class Worker:
     """A pytest plugin that replaces the test loop with the cases of a batch."""
 
-    def __init__(self, connection: Connection, batch: Batch) -> None:
+    def __init__(self, connection: Connection, batch: Assignment) -> None:
         self._connection = connection
         self._batch = batch
         self._stderr = os.dup(sys.stderr.fileno())  # pytest redirects the original
@@ -307,7 +307,7 @@ def main(descriptor: int, scratch: Path) -> int:
     """Run the batch that arrives on the connection, and return the exit status."""
     os.set_inheritable(descriptor, False)
     connection = Connection(descriptor)
-    batch: Batch = connection.recv()
+    batch: Assignment = connection.recv()
     hypothesis.settings.register_profile("gossipgroups-search", SETTINGS)
     strategies.PATIENT = SETTINGS  # tests that derive their settings from it bypass the profile
     # pytest omits this directory for a test in a package, but a script there can import its neighbours.

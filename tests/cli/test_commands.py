@@ -27,7 +27,7 @@ from hypothesis import strategies as st
 import gossipgroups
 from gossipgroups import events
 from gossipgroups.cli.commands import gossipgroups as commands
-from gossipgroups.cli.demo.steps import NODES_KNOWN, Report, StepLog
+from gossipgroups.cli.demo.steps import NODES_KNOWN, ObservedChange, StepLog
 from gossipgroups.cli.node.operations import Operation, parse_operation
 from gossipgroups.cli.node.output import text_line
 from gossipgroups.cli.options import Connection, node_options, observer_options
@@ -325,15 +325,15 @@ def test_operation_parser_raises_only_invalid_value(line: str) -> None:
 
 # The step log, which decides whether the demo passed.
 
-JOINED, FAILED = Report("MemberJoinedGroup", "m"), Report("MemberLeftGroup", "m", "failed")
+JOINED, FAILED = ObservedChange("MemberJoinedGroup", "m"), ObservedChange("MemberLeftGroup", "m", "failed")
 
 
 def test_step_log_records_latencies_of_successful_run() -> None:
     log = StepLog()
-    found = log.expect("found", Report(NODES_KNOWN), ["a", "b"], caused_at=1.0)
+    found = log.expect("found", ObservedChange(NODES_KNOWN), ["a", "b"], caused_at=1.0)
     joined = log.expect("m joined", JOINED, ["a", "b"])
     for observer, at in (("a", 1.5), ("b", 1.25)):
-        log.add_report(observer, Report(NODES_KNOWN), at)
+        log.add_report(observer, ObservedChange(NODES_KNOWN), at)
         log.add_report(observer, JOINED, at + 1)
     assert found.is_complete
     assert not joined.is_complete, "the start time is still unknown"
@@ -366,12 +366,14 @@ def test_step_log_lists_missing_observers() -> None:
         ([JOINED, JOINED, FAILED], "a received 'm joined' but expected 'm left (failed)'"),
         ([JOINED, FAILED, JOINED], "a received 'm joined' but expected nothing"),
         (
-            [JOINED, Report("MemberLeftGroup", "m", "left")],
+            [JOINED, ObservedChange("MemberLeftGroup", "m", "left")],
             "a received 'm left' but expected 'm left (failed)'",
         ),
     ],
 )
-def test_step_log_detects_reordered_duplicate_and_wrong_events(reported: list[Report], fault: str) -> None:
+def test_step_log_detects_reordered_duplicate_and_wrong_events(
+    reported: list[ObservedChange], fault: str
+) -> None:
     log = StepLog()
     log.expect("m joined", JOINED, ["a"], caused_at=0.0)
     log.expect("m killed", FAILED, ["a"], caused_at=1.0)

@@ -19,7 +19,7 @@ from gossipgroups.protocol.anti_entropy import Reconciler
 from gossipgroups.protocol.contacts import Contacts
 from gossipgroups.protocol.convergence.keeper import MembershipKeeper
 from gossipgroups.protocol.convergence.operations import Operations
-from gossipgroups.protocol.convergence.reports import Reports
+from gossipgroups.protocol.convergence.reports import EventReporter
 from gossipgroups.protocol.convergence.tracker import ConvergenceTracker, ScopeProgress
 from gossipgroups.protocol.groups import view
 from gossipgroups.protocol.groups.epochs import epoch_of, exists
@@ -232,7 +232,7 @@ def never_repair(patch: pytest.MonkeyPatch) -> None:
 def members_before_their_group(patch: pytest.MonkeyPatch) -> None:
     """Emit member events without waiting for the group's creation event (`alternation`)."""
 
-    patch.setattr(Reports, "waits_for_root", lambda self, scope: False)
+    patch.setattr(EventReporter, "waits_for_root", lambda self, scope: False)
 
 
 def never_retry_dead_nodes(patch: pytest.MonkeyPatch) -> None:

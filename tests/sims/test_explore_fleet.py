@@ -59,12 +59,12 @@ def believe_queued_datagrams(patch):
 
 
 def send_rumours_without_ages(patch):
-    original = dissemination._Batch.__init__
+    original = dissemination._DatagramBuilder.__init__
 
     def mutant(self, age):
         original(self, lambda one: 0 if hasattr(one, "status") and one.status.live else age(one))
 
-    patch.setattr(dissemination._Batch, "__init__", mutant)
+    patch.setattr(dissemination._DatagramBuilder, "__init__", mutant)
 
 
 def look_up_only_periodically(patch):

@@ -16,7 +16,7 @@ import trio
 
 from gossipgroups.cli.demo.children import Child
 from gossipgroups.cli.demo.screen import Screen, open_screen
-from gossipgroups.cli.demo.steps import NODES_KNOWN, Report, Step, StepLog
+from gossipgroups.cli.demo.steps import NODES_KNOWN, ObservedChange, Step, StepLog
 from gossipgroups.cli.signals import termination_signals
 
 GROUP = "demo"
@@ -100,17 +100,17 @@ class Demo:
         """Run all steps. Raises `DemoFailed`."""
         first, last = self._names[0], self._names[-1]
         await self._start_all()
-        await self._run_operation("group created", first, f"create {GROUP}", Report("GroupCreated"))
+        await self._run_operation("group created", first, f"create {GROUP}", ObservedChange("GroupCreated"))
         for name in self._names:
             await self._run_operation(
-                f"{name} joined", name, f"join {GROUP}", Report("MemberJoinedGroup", name)
+                f"{name} joined", name, f"join {GROUP}", ObservedChange("MemberJoinedGroup", name)
             )
         await self._kill(first)
         self._screen.show_action(f"restart {first} with the same member id and {self._names[1]} as its seed")
         await self._start(first, seed=self._names[1])
         await self._wait(lambda: self._sees_all(first), START_TIMEOUT, f"for {first} to rejoin")
         await self._run_operation(
-            f"{first} joined again", first, f"join {GROUP}", Report("MemberJoinedGroup", first)
+            f"{first} joined again", first, f"join {GROUP}", ObservedChange("MemberJoinedGroup", first)
         )
         await self._stop(last)
         self.is_finished = True
@@ -126,7 +126,7 @@ class Demo:
 
     async def _start_all(self) -> None:
         first, *others = self._names
-        self._log.expect("all found each other", Report(NODES_KNOWN), self._names)
+        self._log.expect("all found each other", ObservedChange(NODES_KNOWN), self._names)
         self._screen.show_action(f"start {first} alone, on an ephemeral port")
         await self._start(first, seed=None)
         await self._wait(lambda: self._sees_all(first, 1), START_TIMEOUT, f"for {first} to start")
@@ -142,7 +142,7 @@ class Demo:
         step.caused_at = max(child.opened_at for child in self._children.values())
         await self._finish(step)
 
-    async def _run_operation(self, title: str, name: str, operation: str, expected: Report) -> None:
+    async def _run_operation(self, title: str, name: str, operation: str, expected: ObservedChange) -> None:
         self._screen.show_action(f"{name}: {operation}")
         step = self._log.expect(title, expected, list(self._children))
         try:
@@ -172,7 +172,9 @@ class Demo:
 
     def _expect_leave(self, title: str, name: str, reason: str) -> Step:
         others = [peer for peer in self._children if peer != name]
-        return self._log.expect(title, Report("MemberLeftGroup", name, reason), others, time.monotonic())
+        return self._log.expect(
+            title, ObservedChange("MemberLeftGroup", name, reason), others, time.monotonic()
+        )
 
     async def _finish(self, step: Step) -> None:
         await self._wait(lambda: step.is_complete, STEP_TIMEOUT, f"for all nodes to report: {step.title}")
@@ -224,7 +226,7 @@ class Demo:
         match line["event"]:
             case "Started" | "NodeJoined" if len(steps) == 1 and observer in steps[0].missing:
                 if self._sees_all(observer):
-                    self._log.add_report(observer, Report(NODES_KNOWN), at)
+                    self._log.add_report(observer, ObservedChange(NODES_KNOWN), at)
             case "Serving":
                 self._screen.show_page(line["url"])
             case "OperationStarted":
@@ -234,9 +236,9 @@ class Demo:
             case "GroupCreated" if any(step.expected.event == "GroupCreated" for step in steps):
                 # A restarted process may or may not report the group again, so ignore it.
                 if child is self._started[self._names.index(observer)]:
-                    self._log.add_report(observer, Report("GroupCreated"), at, line["converged"])
+                    self._log.add_report(observer, ObservedChange("GroupCreated"), at, line["converged"])
             case ("MemberJoinedGroup" | "MemberLeftGroup") as event:
-                report = Report(event, line["member_id"], line.get("reason"))
+                report = ObservedChange(event, line["member_id"], line.get("reason"))
                 self._log.add_report(observer, report, at, line["converged"])
 
 

@@ -13,7 +13,7 @@ NODES_KNOWN = "NodesKnown"
 
 
 @dataclass(frozen=True, slots=True)
-class Report:
+class ObservedChange:
     """A change that an observer reports. `member` and `reason` are `None` for events that have none."""
 
     event: str
@@ -38,7 +38,7 @@ class Step:
     """
 
     title: str
-    expected: Report
+    expected: ObservedChange
     observers: tuple[str, ...]
     caused_at: float | None = None
     reported_at: dict[str, float] = field(default_factory=dict)
@@ -89,14 +89,14 @@ class StepLog:
         self.faults: list[str] = []
 
     def expect(
-        self, title: str, expected: Report, observers: list[str], caused_at: float | None = None
+        self, title: str, expected: ObservedChange, observers: list[str], caused_at: float | None = None
     ) -> Step:
         """Add a step. Call this before making the change, so that no report precedes it."""
         step = Step(title, expected, tuple(observers), caused_at)
         self.steps.append(step)
         return step
 
-    def add_report(self, observer: str, report: Report, at: float, converged: bool = True) -> None:
+    def add_report(self, observer: str, report: ObservedChange, at: float, converged: bool = True) -> None:
         """Record a report, or a fault if it is not the one expected next."""
         step = next((step for step in self.steps if observer in step.missing), None)
         if step is None or step.expected != report:

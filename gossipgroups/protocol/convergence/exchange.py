@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 from gossipgroups.config import Config
 from gossipgroups.protocol.batching.delayed_updates import IsHeld
 from gossipgroups.protocol.convergence.operations import Operations
-from gossipgroups.protocol.convergence.reports import Reports
+from gossipgroups.protocol.convergence.reports import EventReporter
 from gossipgroups.protocol.convergence.scopes import epoch_scope, group_of_epoch
 from gossipgroups.protocol.convergence.tracker import ConvergenceTracker
 from gossipgroups.protocol.gossip import Gossip
@@ -37,7 +37,7 @@ class ConvergenceExchange:
         self,
         state: State,
         convergence: ConvergenceTracker,
-        reports: Reports,
+        reports: EventReporter,
         operations: Operations,
         rumours: RumourQueue,
         gossip: Gossip,

@@ -25,7 +25,7 @@ from gossipgroups.events import (
 )
 from gossipgroups.protocol.convergence.displaced import DisplacedMembers
 from gossipgroups.protocol.convergence.scopes import epoch_scope, group_of_epoch, report_order
-from gossipgroups.protocol.convergence.view_reports import Report, ViewReports
+from gossipgroups.protocol.convergence.view_reports import ViewReport, ViewReports
 from gossipgroups.protocol.groups.epochs import epoch_of, exists
 from gossipgroups.protocol.groups.view import MemberChange, capabilities_of, joined
 from gossipgroups.protocol.ids import CLAIM_GROUPS, NodeId
@@ -43,7 +43,7 @@ class _Loss(NamedTuple):
     version: int
 
 
-class Reports:
+class EventReporter:
     """Tracks the group state that has been reported to the application."""
 
     def __init__(self, state: State, config: Config) -> None:
@@ -221,7 +221,7 @@ class Reports:
             self._emit_group(group, converged)
         elif isinstance(scope, str):
             if scope in self.views.followed:
-                report = self.with_addresses(Report(self._views.copy(scope), converged))
+                report = self.with_addresses(ViewReport(self._views.copy(scope), converged))
                 self.views.add(scope, self.reported(scope), report, now)
             self._emit_members(scope, self._views[scope], converged)
             self._lost.pop(scope, None)
@@ -233,12 +233,14 @@ class Reports:
         """Return a group's last reported view."""
         return self._reported.get(group, {})
 
-    def current(self, group: str) -> Report:
+    def current(self, group: str) -> ViewReport:
         """Return a group's view, which may not have been reported yet."""
         records = self._state.with_displaced(group)
-        return self.with_addresses(Report(records, group not in self._since and group not in self._timed_out))
+        return self.with_addresses(
+            ViewReport(records, group not in self._since and group not in self._timed_out)
+        )
 
-    def with_addresses(self, report: Report) -> Report:
+    def with_addresses(self, report: ViewReport) -> ViewReport:
         """Return a report with the latest addresses. A node that has been forgotten keeps its last one."""
         nodes, node_ids = (
             self._replica.nodes,
@@ -251,7 +253,7 @@ class Reports:
         """Stop tracking a group that left the replica, first reporting its deletion if necessary."""
         self.views.release(group)
         if group in self.views.followed:
-            self.views.unpublished[group] = Report({}, converged=not exists(self._epochs.get(group, 0)))
+            self.views.unpublished[group] = ViewReport({}, converged=not exists(self._epochs.get(group, 0)))
         if exists(self._epochs.get(group, 0)):
             self._emit_members(group, {}, converged=False)
             self.events.append(GroupDeleted(group, converged=False))

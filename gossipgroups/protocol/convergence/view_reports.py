@@ -1,4 +1,4 @@
-"""Passes on the reported views of followed groups, so that machines that are lost together leave in one view.
+"""Debounces `views()` during a correlated failure, so that machines that are lost together leave in one view.
 
 Convergence does not wait for suspects, so the first death is reported while the other lost nodes are still
 suspects. All of them are suspects by then, because they cannot acknowledge the view. That view is *held*, and
@@ -26,7 +26,7 @@ REFUTATION_MEMORY = 120.0
 """Seconds after a refutation in which a node's silence is no sign of a common cause, as its link may flap."""
 
 
-class Report(NamedTuple):
+class ViewReport(NamedTuple):
     """A copy of a group's view, and whether it had converged."""
 
     records: Mapping[str, MembershipRegister]
@@ -38,7 +38,7 @@ class Report(NamedTuple):
 
 
 class _Hold(NamedTuple):
-    report: Report
+    report: ViewReport
     suspects: set[NodeId]
     """The silent nodes that still have members in the report."""
     until: float
@@ -54,7 +54,7 @@ class ViewReports:
         self._refuted_at: dict[NodeId, float] = {}
         self.followed: Container[str] = ()
         """The groups for which the application wants whole views as well as events."""
-        self.unpublished: dict[str, Report] = {}
+        self.unpublished: dict[str, ViewReport] = {}
         """The latest report of each followed group that is due. Cleared by the caller."""
         self.moves = 0
         """How often a node has changed its address, which outdates reports without changing a group."""
@@ -69,7 +69,9 @@ class ViewReports:
         """Release the state of a peer whose register was removed."""
         self._refuted_at.pop(node_id, None)
 
-    def add(self, group: str, before: Mapping[str, MembershipRegister], report: Report, now: float) -> None:
+    def add(
+        self, group: str, before: Mapping[str, MembershipRegister], report: ViewReport, now: float
+    ) -> None:
         """Pass on or hold a group's report. `before` is the view of the previous one."""
         hold = self._holds.pop(group, None)
         if silent := self._live.suspects - self._live.busy:

@@ -34,7 +34,7 @@ EndReason = Literal["left", "removed", "replaced", "expired", "stopped"]
 
 
 @dataclass(slots=True)
-class Membership:
+class LocalMember:
     """A local member's state in one group."""
 
     capabilities: bytes
@@ -52,7 +52,7 @@ class Memberships:
 
     def __init__(self, me: NodeId) -> None:
         self._me = me
-        self._by_group: dict[str, dict[str, Membership]] = {}
+        self._by_group: dict[str, dict[str, LocalMember]] = {}
         self._highest_clock = 0
         self._replaced: set[tuple[str, str]] = set()
         """Members whose id was taken over by another live node."""
@@ -66,7 +66,7 @@ class Memberships:
         group, member = key
         return member in self._by_group.get(group, ())
 
-    def get(self, group: str, member: str) -> Membership | None:
+    def get(self, group: str, member: str) -> LocalMember | None:
         """Return a local member's state in a group, or `None` if it has not joined."""
         return self._by_group.get(group, {}).get(member)
 
@@ -74,7 +74,7 @@ class Memberships:
         """Return the local members of a group."""
         return list(self._by_group.get(group, ()))
 
-    def items(self, group: str) -> Iterable[tuple[str, Membership]]:
+    def items(self, group: str) -> Iterable[tuple[str, LocalMember]]:
         """Return a group's local members and their states, without copying them."""
         return self._by_group.get(group, {}).items()
 
@@ -122,7 +122,7 @@ class Memberships:
         members = self._by_group.setdefault(record.group, {})
         if record.member not in members:
             self._by_marker[record.group, _removal_key(record.member, self._me)] = record.member
-        membership = members.setdefault(record.member, Membership(b"", record.clock, record.clock))
+        membership = members.setdefault(record.member, LocalMember(b"", record.clock, record.clock))
         membership.capabilities, membership.clock = record.capabilities, record.clock
 
     def update(self, group: str, member: str, capabilities: bytes) -> bool:
@@ -179,7 +179,7 @@ class Memberships:
         return stored.node_id == self._me or self._is_leave_of_old_node(stored, membership, replica)
 
     def _is_leave_of_old_node(  # until 0.1.0
-        self, leave: MembershipRegister, membership: Membership, replica: Replica
+        self, leave: MembershipRegister, membership: LocalMember, replica: Replica
     ) -> bool:
         """Return whether a leave is from a version 1 node that may have observed this join.
 

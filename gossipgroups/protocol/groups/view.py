@@ -41,7 +41,7 @@ class MemberChange(NamedTuple):
     outdated_at: float = inf
     """The first `Snapshot.version` that shows a later state of the member than this change."""
     is_update: bool = False
-    """Whether only the capabilities can differ from any snapshot since the previous report."""
+    """Whether the member has stayed on one node since the last report."""
 
 
 def is_present(replica: Replica, record: MembershipRegister) -> bool:

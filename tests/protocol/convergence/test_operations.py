@@ -20,7 +20,7 @@ ME, OTHER, THIRD = 0, 1, 2
 
 
 def among(pending):
-    """Stand in for `Reports.scopes_for`, with these scopes pending."""
+    """Stand in for `EventReporter.scopes_for`, with these scopes pending."""
     return lambda settle: {scope for scope in pending if settle.group in (None, scope)}
 
 

@@ -18,7 +18,7 @@ from gossipgroups.events import (
     MemberLeftGroup,
     Reason,
 )
-from gossipgroups.protocol.convergence.reports import Reports
+from gossipgroups.protocol.convergence.reports import EventReporter
 from gossipgroups.protocol.registers import GroupRegister, Register
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.status import Status
@@ -34,7 +34,7 @@ class Reporter:
 
     def __init__(self, *stored: Register) -> None:
         self.state = State(an_id(0), 100.0)
-        self.reports = Reports(self.state, CONFIG)
+        self.reports = EventReporter(self.state, CONFIG)
         self.merge(*stored)
 
     def merge(self, *stored: Register, now: float = 0.0) -> None:

@@ -10,7 +10,7 @@ from gossipgroups.events import MemberLeftGroup
 from gossipgroups.protocol.convergence.view_reports import (
     HOLD_PERIODS,
     REFUTATION_MEMORY,
-    Report,
+    ViewReport,
     ViewReports,
 )
 from gossipgroups.protocol.groups.rules import Join
@@ -50,7 +50,7 @@ class Observer:
 
     def report(self) -> str | None:
         before, self._reported = self._reported, self._view()
-        self.views.add("g", before, Report(self._reported, True), self.now)
+        self.views.add("g", before, ViewReport(self._reported, True), self.now)
         return self.published()
 
     def published(self) -> str | None:
