@@ -145,7 +145,7 @@ class Publisher:
 
     def fail_unfinished(self) -> None:
         """Fail all pending calls after the node has stopped."""
-        self._handle.is_closed = True  # first, so that a caller that sees a failure cannot go on to read
+        self._handle.refuse_calls()  # first, so that a caller that sees a failure cannot go on to read
         if self.tracer is not None:
             self.tracer.closed(self._handle.settings.name)
         for call in (*self.operations.values(), *(query for _, query in self._queries)):

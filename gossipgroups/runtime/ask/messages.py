@@ -285,14 +285,14 @@ class MessageTable:
 
     def _drain(self, backlog: _Backlog, now: float) -> None:
         """Give up the requests that cannot be answered in time."""
-        handle, blocked = self._handle, self._blocked_threads
-        cannot_start = handle.is_polled or handle.handler_thread in blocked
+        loop = self._handle.event_loop
+        cannot_start = self._handle.is_polled or (loop is not None and loop.thread in self._blocked_threads)
         while backlog.queued and (cannot_start or now >= self._drain_by):
             accepted = backlog.queued.popleft()
             self._messenger.reply(accepted.request, *accepted.refusal_at_stop)
         for accepted in list(backlog.running):
             if (
-                accepted.thread in blocked
+                accepted.thread in self._blocked_threads
                 or (cannot_start and accepted.thread is None)
                 or now >= accepted.request.expires_at
             ):
