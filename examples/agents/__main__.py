@@ -10,6 +10,7 @@ This starts three local agents that review gossipgroups' own source files. `agen
 from __future__ import annotations
 
 import asyncio
+import logging
 import os
 import subprocess
 import sys
@@ -72,4 +73,5 @@ async def main() -> None:
 
 
 if __name__ == "__main__":
+    logging.getLogger("examples.calling").setLevel(logging.ERROR)  # the killed agent causes a warning
     asyncio.run(main())

@@ -10,6 +10,7 @@ from __future__ import annotations
 import argparse
 import ast
 import asyncio
+import logging
 import socket
 from collections.abc import Callable
 from contextlib import suppress
@@ -122,6 +123,7 @@ async def serve(cluster: str, name: str, skills: list[str], host: str) -> None:
         reporting = tasks.create_task(report_load(coordinator, server, reviewer))
         await server.serve([listener])
         reporting.cancel()
+    logging.getLogger("a2a").setLevel(logging.ERROR)  # version 1.0 warns when the exit cancels its idle tasks
 
 
 if __name__ == "__main__":
