@@ -5,17 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from hashlib import blake2b
 from math import log
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TypeAlias
+from uuid import UUID
 
 from gossipgroups.errors import InvalidValue, shortened
 from gossipgroups.protocol.ids import check_name, encode_name
 
-if TYPE_CHECKING:
-    from uuid import UUID
-
 MAX_WEIGHT = 1e9
 
-OwnedKey: TypeAlias = "str | bytes | int | UUID"
+OwnedKey: TypeAlias = str | bytes | int | UUID
 
 
 def owner(members: Iterable[str] | Mapping[str, float], key: OwnedKey) -> str | None:
@@ -97,8 +95,6 @@ def encode_key(key: OwnedKey) -> bytes:
             return b"%d" % key
     except ValueError:  # a lone surrogate, or more digits than Python converts
         raise InvalidValue(f"key {shortened(key)} cannot be encoded; pass it as bytes") from None
-    from uuid import UUID  # noqa: PLC0415 - slow to import, and loaded already if the key is one
-
     if isinstance(key, UUID):
         return str(key).encode()
     raise InvalidValue(f"'key' must be text, bytes, an int or a UUID, got {shortened(key)}")

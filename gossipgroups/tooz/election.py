@@ -12,9 +12,9 @@ protect data.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from tooz import coordination
 
@@ -24,7 +24,9 @@ from gossipgroups.protocol.ids import decode_name, encode_name
 from gossipgroups.tooz.results import seconds_until, settle_unreported
 
 if TYPE_CHECKING:
-    from tooz.coordination import EventCallback  # missing from older versions of tooz
+    from tooz.coordination import EventCallback as EventCallback  # noqa: PLC0414 - older versions lack it
+else:
+    EventCallback = Callable[[TypeVar("E")], object]
 
 PREFIX = "tooz.leader/"
 """Name prefix of candidate groups, which `get_groups` hides."""
