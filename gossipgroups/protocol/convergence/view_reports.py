@@ -61,8 +61,7 @@ class ViewReports:
 
     def node_changed(self, old: NodeRegister, new: NodeRegister, now: float) -> None:
         """Record a peer's refutation, if this change is one."""
-        is_accused = old.status is not Status.ALIVE
-        if is_accused and new.status is not Status.DEAD and new.incarnation > old.incarnation:
+        if old.status is not Status.ALIVE and new.status is not Status.DEAD:
             self._refuted_at[new.node_id] = now
 
     def forget(self, node_id: NodeId) -> None:

@@ -159,7 +159,6 @@ class Memberships:
         self._by_group.clear()
         self._by_marker.clear()
         self._replaced.clear()
-        self.updated.clear()
 
     def _forget_update(self, group: str, member: str) -> None:
         updated = self.updated.get(group)
