@@ -27,4 +27,11 @@ jobs:
           fetch-depth: 0 # the compatibility tests and the scorecard extract the released commits
       - name: Trust the checkout, which belongs to another user
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - name: Install the other versions of Python
+        run: |
+          pip install uv
+          uv python install 3.12 3.13 3.14 3.15
+          uv python dir --bin >> "$GITHUB_PATH"
       - run: .ci/run
+        env:
+          TOX_OVERRIDE: tox.skip_missing_interpreters=false
