@@ -10,7 +10,7 @@ from math import inf
 import pytest
 
 from gossipgroups.protocol.status import Status
-from gossipgroups.protocol.swim.probe import Numbers, Purpose
+from gossipgroups.protocol.swim.probe import ACTIONS, Do, Numbers, Purpose
 from gossipgroups.protocol.swim.relays import MAX_RELAYS, MAX_RELAYS_PER_ORIGIN, NACK_AFTER
 from gossipgroups.protocol.wire.messages import Accusations, Ack, Nack, NotMe, Ping, PingReq
 from tests.support.nodes import a_node, a_peer, an_address, an_id
@@ -167,6 +167,17 @@ def test_missing_nacks_raise_awareness(nacks: int, score: int) -> None:
     rig.prober.on_nack(an_id(asked[0]), Nack(ping.number + 9))
     rig.detector.tick(PERIOD)
     assert rig.prober.awareness.score == score
+
+
+@pytest.mark.parametrize("purpose", [p for p in Purpose if ACTIONS[p].timeout is not Do.ACCEPT_DEATH])
+def test_nacked_probe_accuses_only_if_its_purpose_says_so(purpose: Purpose) -> None:
+    rig = Rig(8)
+    rig.detector.probe(an_id(TARGET), purpose, 0.0)
+    (probe,) = rig.prober.probes_of(an_id(TARGET))
+    probe.nacked.add(an_id(2))
+    for now in (TIMEOUT, PERIOD):
+        rig.detector.tick(now)
+    assert (rig.status() is Status.SUSPECT) is (purpose not in (Purpose.MOVE, Purpose.LAST_CALL))
 
 
 def test_failed_probe_without_relays_raises_awareness_by_one() -> None:
