@@ -31,6 +31,23 @@ settings.register_profile(
 settings.register_profile("ci", settings.get_profile("random"), derandomize=True, database=None)
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "ci"))
 
+SEED_SHIFT = os.environ.get("GOSSIPGROUPS_SEED_SHIFT")
+_seed_generator = random.Random.__init__
+
+
+def _seed_with_shift(generator, seed=None):
+    """Change this project's seeds. Equal seeds stay equal, so tests of determinism still pass."""
+    is_ours = sys._getframe(1).f_globals.get("__name__", "").partition(".")[0] in (
+        "gossipgroups",
+        "sims",
+        "tests",
+    )
+    _seed_generator(generator, f"shift {SEED_SHIFT} of {seed!r}" if is_ours and seed is not None else seed)
+
+
+if SEED_SHIFT:
+    random.Random.__init__ = _seed_with_shift
+
 # Shells start background jobs with SIGINT ignored, and our child processes would inherit that.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
@@ -88,6 +105,16 @@ def pytest_itemcollected(item):
         item.add_marker(pytest.mark.long)
     if path.startswith(HARNESS_SUITES) and not item.nodeid.startswith(GOAL_TESTS):
         item.add_marker(pytest.mark.harness)
+    if SEED_SHIFT and item.get_closest_marker("stored_output"):
+        item.add_marker(pytest.mark.skip("the seeds are shifted"))
+
+
+@pytest.fixture(scope="module")
+def unshifted_seeds():
+    """For tests that compare their results with those of a child process, whose seeds are not shifted."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(random.Random, "__init__", _seed_generator)
+        yield
 
 
 @pytest.fixture(autouse=True, scope="session")

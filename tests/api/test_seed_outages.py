@@ -174,7 +174,8 @@ async def test_blocking_start_returns_after_a_second(autojump_clock):
 
 async def test_unfinished_download_is_not_reported_as_a_missing_seed(autojump_clock, caplog):
     async with open_site() as site, gg.open_coordinator("seed", bind="seed:7946", seeds=()) as seed:
-        await seed.join_group("large", bytes(500), create=True)
+        for number in range(40):  # a start takes a few missing records for changes in flight
+            await seed.join_group("large", bytes(500), member_id=f"member-{number}", create=True)
         site.network.line = site.network.line.but(mtu=500)
         site.start_worker("a")
         with pytest.raises(gg.SeedsUnreachable, match="large datagrams"):

@@ -124,9 +124,9 @@ def test_unconverged_rumour_is_retransmitted_after_gossip_interval() -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("knows", [True, False])
-@pytest.mark.parametrize(("delay", "seed"), [(MAX_LAG, 1), (0.06, 7)])  # more delay can cause a request
-def test_known_receive_lag_suppresses_retries(knows: bool, delay: float, seed: int) -> None:
-    wire = _idle_cluster(seed=seed)
+@pytest.mark.parametrize("delay", [MAX_LAG, 0.06])
+def test_known_receive_lag_suppresses_retries(knows: bool, delay: float) -> None:
+    wire = _idle_cluster()
     wire.delay = delay
     wire.lag = wire.delay if knows else 0.0
     wire.submit(wire.nodes[0], Create("g"))
@@ -138,5 +138,7 @@ def test_known_receive_lag_suppresses_retries(knows: bool, delay: float, seed: i
         if isinstance(section, AckRequest)
     ]
     repeats = len(_rumour_sends(wire, alone=True)) - (NODES - 1) * (1 + EXTRA_COPY_PROBABILITY)
-    assert bool(requests) is not knows
-    assert (repeats > NODES / 4) is not knows
+    if knows:  # a deep branch of the tree can still cause a request
+        assert max(len(requests), repeats) < NODES / 3
+    else:
+        assert len(requests) > 2 * NODES

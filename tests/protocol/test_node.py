@@ -29,6 +29,7 @@ from gossipgroups.events import (
 )
 from gossipgroups.protocol import anti_entropy
 from gossipgroups.protocol.anti_entropy import Reconciler
+from gossipgroups.protocol.clock import COALESCING_THRESHOLD
 from gossipgroups.protocol.convergence.operations import Applied, Done, Refused
 from gossipgroups.protocol.gossip import SUSPICION_BURST_ROUNDS
 from gossipgroups.protocol.groups.rules import Create, Delete, Join, Leave, Update
@@ -56,6 +57,7 @@ from gossipgroups.protocol.wire.messages import (
     Entry,
     NotMe,
     Ping,
+    PingReq,
     Repair,
     Rumours,
     Want,
@@ -502,8 +504,24 @@ def test_concurrent_joins_with_same_id_converge_on_one_owner() -> None:
 
 # Convergence and its deadline.
 
-SLOW = LAN.but(probe_period=100, probe_timeout=50, convergence_deadline=2)
+SLOW = LAN.but(probe_period=100, probe_timeout=50, probe_timeout_min=50, convergence_deadline=2)
 """Too slow to suspect any node during a test, so a silent node blocks convergence."""
+
+
+def test_silent_node_is_named_only_from_the_second_poll() -> None:
+    wire = _cluster(2, config=SLOW)
+    node, silent = wire.nodes
+    wire.cut = lambda source, target: source is silent
+    wire.submit(node, Create("g"))
+
+    def polls() -> int:
+        sent = (opened(data).sections for _, source, data, _ in wire.sent if source is node)
+        return sum(any(isinstance(part, AckRequest) for part in sections) for sections in sent)
+
+    assert wire.run_until(polls, 1)
+    assert not node.stats.convergence.awaited
+    assert wire.run_until(lambda: polls() > 1, 1)
+    assert list(node.stats.convergence.awaited) == [silent.state.own.name]
 
 
 def test_unconverged_change_is_emitted_at_deadline() -> None:
@@ -644,19 +662,23 @@ def test_stall_after_submit_is_detected() -> None:
 
 def test_idle_wakeups_are_coalesced_but_ack_timeouts_are_exact() -> None:
     wire = _cluster(3, config=LAN.but(probe_timeout=0.47, probe_timeout_min=0.47))
-    asking, other, gone = wire.nodes
+    *_, gone = wire.nodes
     wire.simulation.slack = 0.1
-    wire.run(1)
-    wire.sent.clear()
-    wire.run(10)
-    apart = [at for at, *_ in wire.sent if (at + 0.01) % 0.1 > 0.02]
-    assert len(apart) < len(wire.sent) / 10
+    coalesced = []
+    for _ in range(10):
+        wire.run(0.13)
+        distant = [
+            node for node in wire.nodes if node.next_deadline() > wire.now + 0.1 * COALESCING_THRESHOLD
+        ]
+        coalesced += [node.next_deadline(0.1) for node in distant if node._detector.is_idle]
+    assert coalesced
+    assert coalesced == pytest.approx([round(at, 1) for at in coalesced])
     wire.crash(gone)
     wire.sent.clear()
     wire.run(3)
-    sent = [(at, target) for at, source, _, target in wire.sent if source is asking]
-    pinged = next(at for at, target in sent if target == gone.state.own.address)
-    asked = next(at for at, target in sent if at > pinged + 0.4 and target == other.state.own.address)
+    sent = [(at, part) for at, _, data, _ in wire.sent for part in opened(data).sections]
+    asked, request = next((at, part) for at, part in sent if isinstance(part, PingReq))
+    pinged = next(at for at, part in sent if isinstance(part, Ping) and part.number == request.number)
     assert asked == pytest.approx(pinged + 0.47)
 
 

@@ -13,7 +13,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from gossipgroups import MemberNotJoined
-from gossipgroups.testing import Crash, Partition, Pause, Schedule, Start, Stop, Wait
+from gossipgroups.testing import Crash, Partition, Pause, Resume, Schedule, Start, Stop, Wait
 from gossipgroups.testing.strategies import PATIENT, schedules
 from tests.testing import planted_bugs
 from tests.testing.planted_bugs import HOSTS, VOTERS
@@ -33,6 +33,8 @@ STRATEGIES = {
     "lost_update": schedules(HOSTS),
     "missing_fence": schedules(HOSTS),
 }
+PAUSES_IN_A_WRITE = [step for host in "bbb" for step in (Pause(host), Wait(0.3), Resume(host), Wait(0.04))]
+"""A resumed owner begins a write at once or after its sleep, so that a later pause interrupts one."""
 ROLLING_RESTARTS = [
     step
     for delay in (0.53, 0.57, 0.61)
@@ -67,7 +69,11 @@ def search_correct(name, data):
         ("lost_write", [Crash("a"), Crash("b"), Crash("c")], "acknowledged_orders_survive"),
         # The stop must fall within a write, so the schedule repeats it at different phases.
         ("lost_update", ROLLING_RESTARTS, "no_update_is_skipped"),
-        ("missing_fence", [Partition({"a"}), Partition({"b"}), Wait(20.0)], "numbers_are_unique"),
+        (
+            "missing_fence",
+            [Partition({"a"}), Partition({"b"}), Wait(20.0), *PAUSES_IN_A_WRITE],
+            "numbers_are_unique",
+        ),
         pytest.param(
             "unjoined_thread",
             [Stop("a"), Wait(3.0), Start("a")],

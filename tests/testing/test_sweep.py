@@ -33,7 +33,7 @@ CASES = [Case(nodes, seed) for nodes in (2, 3) for seed in range(6)]
 
 
 @pytest.fixture(scope="module")
-def expected() -> list[list[Row]]:
+def expected(unshifted_seeds) -> list[list[Row]]:
     """The reference results, computed without a sweep."""
     return [run(case) for case in CASES]
 

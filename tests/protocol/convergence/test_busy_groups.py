@@ -7,7 +7,8 @@ import pytest
 from gossipgroups.config import Config
 from gossipgroups.events import GroupEvent
 from gossipgroups.protocol.convergence.operations import Done
-from gossipgroups.protocol.convergence.scopes import group_of_epoch
+from gossipgroups.protocol.convergence.scopes import epoch_scope, group_of_epoch
+from gossipgroups.protocol.groups.epochs import epoch_of, exists
 from gossipgroups.protocol.groups.rules import Create, Delete, Join, Leave, Settle
 from gossipgroups.testing.latency import Constant
 from gossipgroups.testing.medium import Line
@@ -59,7 +60,8 @@ def test_every_kind_of_change_converges(do_groups_exist):
     cluster.stream(join)
     simulation.advance(1.0)
     for command in (Leave("quiet", near.host), Create("new"), Delete("empty"), join("other"), Settle()):
-        assert cluster.converges(near, command), command
+        # One round trip more than usual, if the gate holds the change.
+        assert cluster.converges(near, command, within=3 * ROUND_TRIP), command
     assert simulation.now > CONFIG.convergence_deadline
     assert all(event.converged for event in cluster.events)
     assert not any(process.node.stats.convergence.late for process in cluster.processes)
@@ -94,7 +96,7 @@ def test_deletion_converges_although_a_new_node_never_knew_the_group():
     simulation.medium.mend()
     assert simulation.advance_until(lambda: key in cluster.done, 1.5)
     assert cluster.done[key]
-    assert "empty" in new.node.state.replica.groups
+    assert not exists(epoch_of(new.node.state.replica, "empty"))
 
 
 def test_stop_is_confirmed_while_groups_are_created():
@@ -134,3 +136,16 @@ def test_slow_state_transfer_starts_no_round_for_each_group():
     assert not simulation.advance_until(lambda: new.node.joined, 1.0)
     make_whole(simulation)
     assert not any(map(group_of_epoch, new.node._convergence._scopes))
+
+
+def test_operation_completes_if_its_group_is_removed_while_it_awaits_the_epoch():
+    cluster = Cluster()
+    simulation, near = cluster.simulation, cluster.near
+    cluster.stream(Create)
+    simulation.advance(1.0)
+    key = near, simulation.submit(near, Create("new"))
+    assert simulation.advance_until(lambda: epoch_scope("new") in near.node._operations._by_scope, 1.0, 0.001)
+    near.node._updater.forget(near.node.state.replica.groups["new"])
+    # A peer restores the group here, which would complete a forgotten operation too.
+    assert epoch_scope("new") not in near.node._operations._by_scope
+    assert simulation.advance_until(lambda: key in cluster.done, CONFIG.convergence_deadline)

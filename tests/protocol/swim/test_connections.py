@@ -338,7 +338,8 @@ def test_proxy_does_not_slow_crash_detection(has_icmp):
 
     proxied = [detection_time(seed) for seed in range(4)]
     without_tcp = [detection_time(seed, connections=0) for seed in range(4)]
-    assert sum(proxied) <= 1.2 * sum(without_tcp)
+    # The phase of the probes decides up to one period. Trusting the proxy would cost several.
+    assert sum(proxied) - sum(without_tcp) <= len(proxied) * Config.lan().probe_period * 0.75
 
 
 @given(st.randoms(), st.booleans())
