@@ -131,3 +131,19 @@ def test_watch_gets_no_earlier_holder_if_its_first_loses_to_a_rival():
     observer.play((1, 0), (1, None), (2, 0), "watch").clock -= 1  # so that the joins are concurrent
     (log,) = observer.play((3, 0), "report").logs
     assert [getattr(event, "capabilities", "left") for event in log] == [[2, 0], "left", [3, 0]]
+
+
+def test_watch_that_catches_up_gets_the_leave_of_a_restarted_member_first():
+    observer = Observer((MemberLeftGroup,)).play((1, 0), "report", "watch")
+    observer.reporter.merge(a_record("g", "m", 2, clock=2))
+    changes = observer.dispatcher.watches.catch_up(observer.snapshot)
+    assert [change.record is None for _, change in changes] == [True, False]
+
+
+def test_changes_are_queued_only_while_their_group_has_a_watch():
+    observer = Observer().play((1, 0), "report")
+    (change,), watches = observer.changes, observer.dispatcher.watches
+    watches.begin(GroupEvent, "g", print, observer.snapshot)
+    assert watches.wants(change)
+    watches.remove(GroupEvent, "g", print)
+    assert not watches.wants(change)

@@ -19,6 +19,7 @@ from gossipgroups.events import (
     Reason,
 )
 from gossipgroups.protocol.convergence.reports import EventReporter
+from gossipgroups.protocol.convergence.scopes import epoch_scope
 from gossipgroups.protocol.registers import GroupRegister, Register
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.status import Status
@@ -300,3 +301,56 @@ def test_failed_member_emits_one_leave() -> None:
     assert reporter.report("g") == [MemberLeftGroup("g", True, "a", "failed")]
     reporter.merge(a_node(1, 1))
     assert reporter.report("g") == [MemberJoinedGroup("g", True, "a")]
+
+
+@pytest.mark.parametrize("is_reported", [False, True])
+def test_forgotten_group_leaves_no_state_behind(is_reported) -> None:
+    reporter = Reporter(*NODES, GROUP, a_record("g", "a", 1))
+    if is_reported:
+        reporter.report(ROOT, converged=False)
+        reporter.report("g", converged=False)
+    reporter.merge(a_record("g", "a", 1, clock=2, capabilities=None), a_record("g", "b", 2))
+    reporter.reports.forget("g")
+    tables = vars(reporter.reports).items()
+    assert [name for name, table in tables if isinstance(table, dict | set) and "g" in table] == []
+
+
+def test_group_that_missed_its_deadline_is_unconverged_until_a_round_completes() -> None:
+    reporter = Reporter(*NODES, GROUP, a_record("g", "a", 1))
+    reports = reporter.reports
+    reporter.report(ROOT)
+    assert not reports.current("g").converged
+    reports.changed(ROOT, 0.0)  # only the group's own creation would delay its report
+    assert reporter.report("g", converged=False) == [MemberJoinedGroup("g", False, "a")]
+    assert not reports.current("g").converged
+    assert reports.scopes_for("g", 0.0, reopen=False) == set()
+    assert reports.scopes_for("g", 0.0, reopen=True) == reports.scopes_for("g", 0.0, reopen=False) == {"g"}
+    reporter.report("g")
+    assert reports.current("g").converged
+    assert reports.scopes_for("g", 0.0, reopen=True) == set()
+
+
+def test_creation_that_missed_its_deadline_is_awaited_in_the_scope_that_tracks_it() -> None:
+    reporter = Reporter(*NODES, GROUP)
+    reports = reporter.reports
+    reporter.report(ROOT, converged=False)
+    assert reports.scopes_for("g", 0.0, reopen=True) == {ROOT}
+    assert reports.scopes_for("g", 0.0, reopen=False) == set()
+    reporter.report(ROOT, converged=False)
+    assert reports.separate_epochs(0.0) == ["g"]
+    assert reports.scopes_for("g", 0.0, reopen=True) == {epoch_scope("g")}
+
+
+@pytest.mark.parametrize(
+    ("status", "clock", "is_restart"),
+    [(Status.ALIVE, 1, False), (Status.ALIVE, 2, True), (Status.SUSPECT, 1, True)],
+)
+def test_unreported_member_joins_and_leaves_if_succeeded_but_not_if_outdone(
+    status, clock, is_restart
+) -> None:
+    reporter = Reporter(*NODES, GROUP)
+    reporter.report(ROOT)
+    reporter.merge(a_record("g", "a", 1, clock=1))
+    reporter.merge(a_node(1, 0, status), a_record("g", "a", 2, clock=clock))
+    transient = [MemberJoinedGroup, MemberLeftGroup] if is_restart else []
+    assert list(map(type, reporter.report("g"))) == [*transient, MemberJoinedGroup]

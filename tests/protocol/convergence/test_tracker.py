@@ -791,3 +791,41 @@ def test_new_node_holds_back_the_entry_for_a_view_that_it_received(release: str)
         node.receive(cluster.live[1].digest, node.entry(ROOT)._replace(bits=b"\xff"), cluster.now)
         node.close_converged()
     assert [entry.scope for _, _, entry in cluster.pushes(1)] == ["g"]
+
+
+def test_converged_scope_is_reopened_only_among_other_nodes() -> None:
+    cluster = Cluster(3)
+    cluster.update("g", 5)
+    cluster.settle()
+    node = cluster.nodes[0]
+    assert not node.reopen_for_new_nodes("g", cluster.now)
+    cluster.live[0].add(an_id(9))
+    assert node.reopen_for_new_nodes("g", cluster.now)
+    assert not node.has_converged("g")
+
+
+def test_complete_scope_stays_open_while_it_must_wait() -> None:
+    node = Cluster(1).nodes[0]
+    node.update("g", 5, 0.0)
+    assert node.close_converged(lambda scope: scope == "g") == [ROOT]
+    assert node.close_converged() == ["g"]
+
+
+def test_complete_bitmap_is_sent_down_once() -> None:
+    cluster = Cluster(3)
+    cluster.settle()
+    cluster.update("g", 5)
+    cluster.settle()
+    cluster.now += 1
+    for index, node in enumerate(cluster.nodes):
+        node.live_changed(["g"], cluster.now)  # reopens it with the same stamp
+        assert cluster.pushes(index) == []
+
+
+def test_scope_is_starved_from_its_third_late_restart() -> None:
+    node = Cluster(3).nodes[0]
+    starved = []
+    for digest in range(1, 5):
+        node.update("g", digest, 2 * digest * CONFIG.settle_retry)
+        starved.append("g" in node.starved)
+    assert starved == [False, False, False, True]
