@@ -73,8 +73,7 @@ class ConvergenceExchange:
         while settled := self._close():
             for scope in settled:
                 self._report(scope, now, converged=True)
-            is_separated = self._convergence.is_separated
-            if is_separated and ROOT in self._reports.pending and any(map(group_of_epoch, settled)):
+            if self._convergence.is_separated:
                 self._report(ROOT, now, converged=True)  # only the live set is left, which they cover too
         for scope in self._reports.overdue(now):
             self._report(scope, now, converged=False)

@@ -266,7 +266,6 @@ class EventReporter:
         self._timed_out_epochs.discard(group)
         self._touched.pop(group, None)
         self._shown.pop(group, None)
-        self._hidden.pop(group, None)
         self._lost.pop(group, None)
         self._displaced.clear(group)
 
