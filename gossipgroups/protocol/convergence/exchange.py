@@ -125,16 +125,12 @@ class ConvergenceExchange:
         """Handle a received record for a local member, which may be a removal marker."""
         self._operations.keeper.removal_received(record, now)
 
-    def _is_compared(self) -> bool:
-        state = self._state
-        return not state.views.touched and self._root_seen == (state.epochs_digest, state.live.version)
-
     def compare_views(self, now: float) -> None:
         """Restart convergence for the scopes that changed since the last call."""
-        if self._is_compared():
+        state, convergence = self._state, self._convergence
+        if not state.views.touched and self._root_seen == (state.epochs_digest, state.live.version):
             return
         self._operations.keeper.run(now)
-        state, convergence = self._state, self._convergence
         epochs, version = self._root_seen
         if state.epochs_digest != epochs and convergence.update(ROOT, state.epochs_digest, now):
             self._reports.changed(ROOT, now)
