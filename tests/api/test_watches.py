@@ -19,7 +19,7 @@ class Observer:
     def __init__(self, kinds=(GroupEvent,)):
         self.reporter, self.dispatcher, self.kinds = Reporter(*NODES, GROUP), Dispatcher(), kinds
         self.reporter.reports.changes = self.changes = []
-        self.clock, self.epoch, self.logs = 0, 1, []
+        self.clock, self.epoch, self.incarnation, self.logs = 0, 1, 0, []
 
     def snapshot(self):
         self.reporter.state.changed_groups.add("g")
@@ -37,6 +37,10 @@ class Observer:
                 case "recreate":
                     self.epoch += 2
                     self.reporter.merge(GroupRegister("g", self.epoch))
+                case "fail" | "recover":
+                    self.incarnation += 1
+                    status = Status.DEAD if step == "fail" else Status.ALIVE
+                    self.reporter.merge(a_node(1, self.incarnation, status))
                 case "report" | "report root":
                     self.reporter.report(ROOT)
                     self.events = self.reporter.report("g") if step == "report" else []
@@ -51,13 +55,18 @@ class Observer:
 
 
 WRITES = st.tuples(st.integers(1, 2), st.sampled_from([0, 1, None]))
-STEPS = st.lists(WRITES | st.sampled_from(["watch", "report", "report root", "recreate"]), max_size=20)
+STEPS = st.lists(
+    WRITES | st.sampled_from(["watch", "report", "report root", "recreate", "fail", "recover"]), max_size=20
+)
 
 
 @settings(max_examples=300)
 @given(STEPS, st.booleans())
 @example([(1, 0), "report", (1, 1), "watch", (1, 0)], False)
+@example([(1, 0), "watch", (1, 1), "report", (1, 0)], False)
 @example([(1, 0), "report", (2, 0), "watch", (1, 0)], True)
+@example([(1, 0), "report", (2, 0), "watch", (1, 0), (1, 1)], True)
+@example([(1, 0), "report", "fail", "watch", "recover"], True)
 @example([(1, 0), "report", "recreate", (1, 0), "report root", "watch", (1, None)], True)
 def test_events_lead_from_any_snapshot_to_the_view(steps, is_pair):
     observer = Observer((MemberJoinedGroup, MemberLeftGroup) if is_pair else (GroupEvent,))
@@ -138,6 +147,16 @@ def test_watch_that_catches_up_gets_the_leave_of_a_restarted_member_first():
     observer.reporter.merge(a_record("g", "m", 2, clock=2))
     changes = observer.dispatcher.watches.catch_up(observer.snapshot)
     assert [change.record is None for _, change in changes] == [True, False]
+
+
+def test_watch_that_catches_up_gets_a_local_update_that_is_not_yet_written():
+    observer = Observer().play((0, 0), "report", "watch")
+    state, watches = observer.reporter.state, observer.dispatcher.watches
+    state.memberships.written(state.views["g"]["m"])
+    state.memberships.update("g", "m", encode_capabilities([0, 1]))
+    ((watch, change),) = watches.catch_up(observer.snapshot)
+    watch.backlog.append(change)
+    assert watch.take().capabilities == [0, 1]
 
 
 def test_changes_are_queued_only_while_their_group_has_a_watch():

@@ -5,7 +5,7 @@ from __future__ import annotations
 from math import inf
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from gossipgroups.config import Config
@@ -20,6 +20,7 @@ from gossipgroups.events import (
 )
 from gossipgroups.protocol.convergence.reports import EventReporter
 from gossipgroups.protocol.convergence.scopes import epoch_scope
+from gossipgroups.protocol.convergence.view_reports import ViewReport
 from gossipgroups.protocol.registers import GroupRegister, Register
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.status import Status
@@ -227,6 +228,7 @@ def test_transient_group_with_visible_members_is_reported(forgotten: bool) -> No
     st.lists(registers | st.sampled_from([ROOT, "g", "h"]), max_size=60),
     st.booleans(),
 )
+@example([GROUP, a_record("g", "a", 1), "g", ROOT, a_node(1, 0, Status.DEAD)], True)
 def test_replayed_events_reproduce_the_last_reported_view(
     steps: list[Register | Scope], converged: bool
 ) -> None:
@@ -265,6 +267,7 @@ def test_replayed_events_reproduce_the_last_reported_view(
     for group in ("g", "h"):
         assert members[group] == set(reporter.state.views[group])
         assert reporter.reports.reported(group) == reporter.state.views[group]
+    assert not reporter.reports._lost
 
 
 def test_transient_member_emits_join_and_leave() -> None:
@@ -354,3 +357,46 @@ def test_unreported_member_joins_and_leaves_if_succeeded_but_not_if_outdone(
     reporter.merge(a_node(1, 0, status), a_record("g", "a", 2, clock=clock))
     transient = [MemberJoinedGroup, MemberLeftGroup] if is_restart else []
     assert list(map(type, reporter.report("g"))) == [*transient, MemberJoinedGroup]
+
+
+def test_first_holder_joins_and_leaves_although_its_successor_loses_to_a_rival() -> None:
+    reporter = Reporter(*NODES, a_node(3), GROUP)
+    reporter.report(ROOT)
+    for node, clock in ((1, 1), (2, 2), (3, 2)):
+        reporter.merge(a_record("g", "a", node, clock=clock))
+    assert list(map(type, reporter.report("g"))) == [MemberJoinedGroup, MemberLeftGroup, MemberJoinedGroup]
+
+
+def test_members_of_a_forgotten_node_have_failed() -> None:
+    reporter = _joined()
+    reporter.merge(a_record("g", "b", 1))
+    reporter.state.forget(a_node(1))
+    reporter.merge(a_record("g", "b", 2))
+    leaves = [event for event in reporter.report("g") if isinstance(event, MemberLeftGroup)]
+    assert sorted((event.member_id, event.reason) for event in leaves) == [("a", "failed"), ("b", "failed")]
+
+
+@pytest.mark.parametrize(("node", "reason"), [(0, "replaced"), (1, "left")])
+def test_only_the_node_that_lost_an_id_reports_it_as_replaced(node, reason) -> None:
+    reporter = Reporter(*NODES, GROUP, a_record("g", "a", node))
+    reporter.report(ROOT)
+    reporter.report("g")
+    reporter.state.memberships.replaced("g", "a")
+    reporter.merge(a_record("g", "a", 2, clock=2))
+    assert reporter.report("g")[0].reason == reason
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_forgotten_group_ends_with_an_empty_view(is_deleted) -> None:
+    reporter = _joined(*(a_record("g", str(number), number) for number in (2, 3)), a_node(3))
+    views = reporter.reports.views
+    views.followed = {"g"}
+    reporter.state.live.lost.add(an_id(1))
+    reporter.merge(a_node(1, 0, Status.DEAD), a_node(2, 0, Status.SUSPECT), a_node(3, 0, Status.SUSPECT))
+    reporter.report("g")
+    assert views.deadline < inf, "the view is held"
+    if is_deleted:
+        reporter.merge(GroupRegister("g", 2))
+        reporter.report(ROOT)
+    reporter.reports.forget("g")
+    assert (views.unpublished, views.deadline) == ({"g": ViewReport({}, converged=is_deleted)}, inf)

@@ -17,7 +17,7 @@ from gossipgroups.protocol.convergence.polls import (
     SUBTREE_RETRY_FACTOR,
 )
 from gossipgroups.protocol.convergence.tracker import MIN_NODES_TO_SKIP_POLLS, ConvergenceTracker
-from gossipgroups.protocol.ids import NodeId
+from gossipgroups.protocol.ids import CLAIM_GROUPS, NodeId
 from gossipgroups.protocol.registers import MAX_COUNTER, hash_bytes
 from gossipgroups.protocol.spanning import BRANCHES
 from gossipgroups.protocol.swim.live import LiveSet
@@ -829,3 +829,124 @@ def test_scope_is_starved_from_its_third_late_restart() -> None:
         node.update("g", digest, 2 * digest * CONFIG.settle_retry)
         starved.append("g" in node.starved)
     assert starved == [False, False, False, True]
+
+
+def test_claims_are_never_starved() -> None:
+    node = Cluster(3).nodes[0]
+    for digest in range(1, 9):
+        node.update(CLAIM_GROUPS[0], digest, 2 * digest * CONFIG.settle_retry)
+    assert not node.starved
+
+
+def _complete(cluster: Cluster, scope: Scope, index: int = 0) -> list[Scope]:
+    node = cluster.nodes[index]
+    node.receive(cluster.live[index].digest, node.entry(scope)._replace(bits=b"\xff"), cluster.now)
+    return node.close_converged()
+
+
+def test_forgotten_group_leaves_no_state_behind() -> None:
+    node = Cluster(3).nodes[0]
+    node.update("g", 5, 0.0)
+    node.forget("g")
+    assert [name for name, table in vars(node).items() if isinstance(table, dict) and "g" in table] == []
+
+
+def test_pause_postpones_the_polls_of_an_open_group() -> None:
+    cluster = Cluster(3)
+    cluster.settle()
+    cluster.update("g", 5, 0)
+    cluster.nodes[0].pause("g", cluster.now + 3, cluster.now)
+    cluster.now += 2
+    assert cluster.polls(0) == []
+    cluster.now += 2
+    assert cluster.polls(0)
+
+
+@pytest.mark.parametrize(
+    ("added", "removed", "is_first_view", "is_initial", "follows_root"),
+    [
+        (1, 0, True, True, False),
+        (1, 1, True, True, False),
+        (1, 0, False, False, False),
+        (0, 1, True, False, True),
+    ],
+)
+def test_view_that_changes_with_the_live_set(added, removed, is_first_view, is_initial, follows_root) -> None:
+    cluster = Cluster(3)
+    cluster.update("g", 0 if is_first_view else 4)
+    cluster.settle()
+    node, live = cluster.nodes[0], cluster.live[0]
+    if added:
+        live.add(an_id(9))
+    if removed:
+        live.remove(an_id(2))
+    node.live_changed((), cluster.now)
+    node.update("g", 5, cluster.now)
+    assert (node["g"].is_initial, node["g"].follows_root) == (is_initial, follows_root)
+
+
+def test_stalled_root_is_separated_only_by_its_own_restart() -> None:
+    node = Cluster(3).nodes[0]
+    late = 2 * node.poller.max_wait
+    node.update("g", 5, late)
+    assert not node.is_separated
+    node.update(ROOT, 5, late)
+    assert node.is_separated
+
+
+def test_separation_sends_the_entries_that_were_withheld() -> None:
+    cluster = _after_stream(20, 11 * CONFIG.settle_retry)
+    assert len({entry.scope for _, _, entry in cluster.pushes(0)}) > 3
+
+
+@pytest.mark.parametrize("order", [(ROOT, WHOLE), ("g0", ROOT, WHOLE)], ids=str)
+def test_separation_lasts_until_both_shared_scopes_have_converged(order) -> None:
+    cluster = _after_stream(20, 11 * CONFIG.settle_retry)
+    cluster.update(ROOT, 5, 0)
+    for scope in order:
+        assert cluster.nodes[0].is_separated
+        _complete(cluster, scope)
+    assert not cluster.nodes[0].is_separated
+
+
+def test_converged_group_does_not_end_the_separation_of_the_root() -> None:
+    cluster = Cluster(3)
+    cluster.now = 2 * cluster.nodes[0].poller.max_wait
+    cluster.update(ROOT, 5, 0)
+    cluster.update("g", 5, 0)
+    assert _complete(cluster, "g") == ["g"]
+    assert cluster.nodes[0].is_separated
+
+
+def test_converged_group_is_sent_down_during_a_combined_round() -> None:
+    cluster = Cluster(3)
+    cluster.settle()
+    for number in range(20):
+        cluster.update(f"g{number}", 3 * (number + 1), 0)  # node 0 is the root of every tree
+    assert _complete(cluster, "g0") == ["g0"]
+    assert {target for target, _, entry in cluster.pushes(0) if entry.scope == "g0"} == {1, 2}
+
+
+def test_entries_of_earlier_rounds_do_not_prolong_the_pacing_delay() -> None:
+    cluster = Cluster(40)
+    cluster.settle()
+    node = cluster.nodes[1]
+    cluster.update("g", 40, 1)  # node 1 has a parent and children
+    node.receive(cluster.live[1].digest, node.entry("g")._replace(bits=b"\xff" * 4 + b"\xfe"), cluster.now)
+    assert cluster.pushes(1)
+    due = cluster.now + CONFIG.settle_pace
+    cluster.update("h", 2, 1)
+    cluster.now += CONFIG.settle_pace / 2
+    node.receive(cluster.live[1].digest, node.entry("g")._replace(bits=b"\x01"), cluster.now)
+    assert {entry.scope for _, _, entry in cluster.pushes(1)} == {"g"}
+    assert node.deadline == pytest.approx(due)
+
+
+def test_group_that_waited_for_the_root_is_checked_again_when_it_converges() -> None:
+    cluster = Cluster(3)
+    node = cluster.nodes[0]
+    cluster.update("g", 5, 0)
+    node.receive(cluster.live[0].digest, node.entry("g")._replace(bits=b"\xff"), 0.0)
+    assert node.close_converged(lambda scope: True) == node.close_implied(lambda scope: False) == []
+    assert _complete(cluster, ROOT) == [ROOT]
+    assert node.close_converged() == ["g"]

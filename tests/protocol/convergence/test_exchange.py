@@ -1,0 +1,238 @@
+"""What one node sends and reports for each entry that it receives, and when its operations complete."""
+
+import random
+
+import pytest
+
+from gossipgroups.config import Config
+from gossipgroups.events import GroupCreated, GroupDeleted, GroupEvent, MemberJoinedGroup, MemberLeftGroup
+from gossipgroups.protocol.batching.delayed_updates import holds_nothing
+from gossipgroups.protocol.convergence.operations import Done
+from gossipgroups.protocol.convergence.scopes import epoch_scope, wire_scope
+from gossipgroups.protocol.groups.limits import Limits, eviction_priority
+from gossipgroups.protocol.groups.rules import Create, Delete, Join, Leave, Settle
+from gossipgroups.protocol.ids import CLAIM_GROUPS
+from gossipgroups.protocol.node import Node
+from gossipgroups.protocol.registers import GroupRegister
+from gossipgroups.protocol.status import Status
+from gossipgroups.protocol.wire.codec import pack_payload, unpack_payload
+from gossipgroups.protocol.wire.messages import ROOT, AckRequest, Acks, Entry, Rumours, Want
+from gossipgroups.protocol.wire.seal import TaggedSeal
+from tests.support.nodes import CLUSTER, NOTHING, a_node, a_peer, a_record, an_address
+
+CONFIG = Config.lan()
+DEADLINE = CONFIG.convergence_deadline
+
+
+class Exchange:
+    """A node whose two peers send only what a test says. Its failure detector never runs."""
+
+    def __init__(self, **options):
+        self.node = Node(
+            name="n0",
+            address=an_address(0),
+            seal=TaggedSeal(CLUSTER),
+            config=CONFIG,
+            random=random.Random(0),
+            now=0.0,
+            **options,
+        )
+        self.state, self.tracker = self.node.state, self.node._convergence
+        self.exchange, self.operations = self.node._exchange, self.node._operations
+        self.exchange._outbox, self.sent, self.now = self, [], 0.0
+        self.tracker.started_at = 0.0
+        self.merge(a_node(1), a_node(2), GroupRegister("g", 1))
+        self.acknowledge(ROOT)
+        self.events()
+
+    def add(self, peer, section):
+        self.sent += unpack_payload(pack_payload([section]))
+
+    answer = add
+
+    def open(self, peer):
+        pass
+
+    def turn(self, seconds=0.0):
+        self.now += seconds
+        self.exchange.end_turn(self.now, holds_nothing)
+
+    def merge(self, *registers):
+        for register in registers:
+            self.node._updater.merge(register, self.now)
+        self.turn()
+
+    def submit(self, *commands):
+        numbers = [self.operations.submit(command) for command in commands]
+        self.turn()
+        return numbers[-1]
+
+    def receive(self, kind, entry):
+        """Return the types of the sections in the reply."""
+        self.sent.clear()
+        self.exchange.receive(a_peer(1), kind(self.state.live.digest, [entry]), self.now)
+        return [type(section) for section in self.sent]
+
+    def acknowledge(self, *scopes):
+        for scope in scopes:
+            self.receive(Acks, self.tracker.entry(scope)._replace(bits=b"\xff"))
+        self.turn()
+
+    def epoch_entry(self, group, bits=b"\xff"):
+        return Entry(wire_scope(epoch_scope(group)), 1, self.state.replica.groups[group].hash, bits)
+
+    def events(self):
+        return [event for event in self.node.events() if isinstance(event, GroupEvent)]
+
+    def result(self, number):
+        """Return whether an operation converged, or `None` while it is in flight."""
+        done = (one for one in self.operations.outcomes if isinstance(one, Done) and one.number == number)
+        return next((one.converged for one in done), None)
+
+
+def join(group="g", **options):
+    return Join(group, "m", NOTHING, **options)
+
+
+@pytest.mark.parametrize(
+    ("kind", "age", "reply"),
+    [(AckRequest, 0, [Acks]), (AckRequest, 1, [Acks]), (Acks, 0, []), (Acks, 1, [Acks])],
+)
+def test_unrequested_entry_is_answered_only_if_its_round_is_over(kind, age, reply):
+    node = Exchange()
+    node.submit(join())
+    entry = node.tracker.entry("g")
+    assert node.receive(kind, entry._replace(stamp=entry.stamp - age, bits=b"\x00")) == reply
+
+
+@pytest.mark.parametrize(
+    ("kind", "group", "digest", "reply"),
+    [
+        (AckRequest, "unknown", 7, [Want]),
+        (AckRequest, "deleted", 7, [Want]),
+        (AckRequest, "g", 7, []),
+        (AckRequest, "unknown", 0, []),
+        (Acks, "unknown", 7, []),
+    ],
+)
+def test_request_about_an_absent_group_fetches_its_register(kind, group, digest, reply):
+    node = Exchange()
+    node.merge(GroupRegister("deleted", 2))
+    assert node.receive(kind, Entry(group, 1, digest, b"\x00")) == reply
+
+
+@pytest.mark.parametrize("has_left", [False, True])
+def test_only_a_node_that_has_left_says_so_before_each_poll(has_left):
+    node = Exchange()
+    node.merge(node.state.own.become(Status.LEFT, 0) if has_left else a_node(3))
+    node.exchange.send(node.now + CONFIG.settle_pace)
+    node.sent.clear()
+    node.exchange.send(node.now + DEADLINE / 2)
+    poll = [Rumours, AckRequest] if has_left else [AckRequest]
+    assert [type(section) for section in node.sent[: len(poll)]] == poll
+
+
+def test_repeated_entry_does_not_reopen_an_epoch():
+    node = Exchange()
+    for is_first in (True, False):
+        node.receive(Acks, node.epoch_entry("g"))
+        assert (epoch_scope("g") in node.tracker.open) == is_first
+        node.turn()
+
+
+def test_converged_epoch_does_not_report_the_creation_of_another_group():
+    node = Exchange()
+    number = node.submit(Create("new"))
+    node.receive(Acks, node.epoch_entry("g"))
+    node.turn()
+    assert (node.events(), node.result(number)) == ([], None)
+
+
+def test_creation_completes_with_its_epoch_while_the_root_keeps_changing():
+    node = Exchange()
+    number = node.submit(Create("new"))
+    node.turn(1.1 * node.tracker.poller.max_wait)
+    node.merge(GroupRegister("other", 1))
+    assert node.result(number) is None
+    node.acknowledge(epoch_scope("new"))
+    assert (node.events(), node.result(number)) == ([GroupCreated("new", True)], True)
+
+
+def test_converged_members_are_reported_as_soon_as_their_creation_is_overdue():
+    node = Exchange()
+    node.submit(Create("new"))
+    node.turn(DEADLINE / 2)
+    node.submit(join("new"))
+    node.acknowledge("new")
+    assert node.events() == []
+    node.turn(DEADLINE / 2)
+    node.turn()
+    assert node.events() == [GroupCreated("new", False), MemberJoinedGroup("new", True, "m")]
+
+
+@pytest.mark.parametrize("has_new_node", [False, True])
+def test_change_that_is_reverted_within_a_turn_waits_only_for_new_nodes(has_new_node):
+    node = Exchange()
+    node.merge(a_record("g", "other", 1))
+    node.acknowledge("g")
+    node.merge(*[a_node(3)] * has_new_node)
+    number = node.submit(join(), Leave("g", "m"))
+    assert node.result(number) is (None if has_new_node else True)
+    node.turn(DEADLINE)
+    assert node.result(number) is (not has_new_node)
+
+
+def test_settle_waits_until_a_new_node_has_converged():
+    node = Exchange()
+    node.merge(a_node(3))
+    number = node.submit(Settle())
+    assert node.result(number) is None
+    node.acknowledge(ROOT)
+    assert node.result(number) is True
+
+
+def test_claims_are_left_out_of_the_convergence_times():
+    node = Exchange()
+    node.merge(GroupRegister(CLAIM_GROUPS[0], 1))
+    node.acknowledge(ROOT)
+    counts = []
+    for group in (CLAIM_GROUPS[0], "g"):
+        before = sum(node.node.reports.times.counts)
+        node.merge(a_record(group, "m", 1))
+        node.acknowledge(group)
+        counts.append(sum(node.node.reports.times.counts) - before)
+    assert counts == [0, 1]
+
+
+def test_member_of_an_evicted_group_does_not_recreate_it():
+    node = Exchange(limits=Limits(groups=2))
+    first, second, last = sorted((GroupRegister(name, 1) for name in "ghi"), key=eviction_priority)
+    node.submit(join(last.group, create=True))
+    node.merge(first, second)
+    assert last.group not in node.state.replica.groups
+    assert node.state.memberships.keys("m") == []
+
+
+def test_deletion_is_reported_although_the_local_member_has_joined_again():
+    node = Exchange()
+    node.submit(join())
+    node.acknowledge("g")
+    node.events()
+    node.submit(Leave("g", "m"), Delete("g"), join(create=True))
+    node.acknowledge(ROOT, "g")
+    kinds = [MemberLeftGroup, GroupDeleted, GroupCreated, MemberJoinedGroup]
+    assert [type(event) for event in node.events()] == kinds
+
+
+def test_held_view_is_published_although_nothing_else_happens():
+    node = Exchange()
+    views = node.node.reports.views
+    views.followed = {"g"}
+    node.merge(a_node(3), *(a_record("g", str(number), number) for number in (1, 2, 3)))
+    node.acknowledge(ROOT, "g")
+    views.unpublished.clear()
+    node.state.live.lost.add(a_node(1).node_id)
+    node.merge(a_node(1, 0, Status.DEAD), a_node(2, 0, Status.SUSPECT), a_node(3, 0, Status.SUSPECT))
+    assert views.unpublished == {}
+    node.turn(views.deadline - node.now)
+    assert set(views.unpublished["g"].records) == {"2", "3"}
