@@ -26,19 +26,20 @@ def stop_together(seed, size, staying, loss, *, reports_closed_ports):
 
 @pytest.mark.long
 @pytest.mark.usefixtures("untraced_test")
-@pytest.mark.parametrize("seed", range(3))
-@pytest.mark.parametrize("staying", [0, 1, 10])
 @pytest.mark.parametrize(("loss", "reports_closed_ports"), [(0, True), (0.2, False)])
-def test_concurrent_leaves_are_confirmed_promptly(seed, staying, loss, reports_closed_ports):
-    simulation, stayers, leavers = stop_together(
-        seed, 24, staying, loss, reports_closed_ports=reports_closed_ports
-    )
-    simulation.advance(simulation.config.leave_timeout / 2)
-    # Under loss, a leaver can miss every confirmation from peers that then stop.
-    assert len(leavers) - simulation.tally["stopped, told"] <= (2 if loss else 0)
-    for stayer in stayers:
-        nodes = stayer.node.state.replica.nodes
-        assert {nodes[leaver.node.node_id].status for leaver in leavers} == {Status.LEFT}
+def test_concurrent_leaves_are_confirmed_promptly(loss, reports_closed_ports):
+    unconfirmed = 0
+    for seed, staying in enumerate([0, 1, 10] * 3):
+        simulation, stayers, leavers = stop_together(
+            seed, 24, staying, loss, reports_closed_ports=reports_closed_ports
+        )
+        simulation.advance(simulation.config.leave_timeout / 2)
+        unconfirmed += len(leavers) - simulation.tally["stopped, told"]
+        for stayer in stayers:
+            nodes = stayer.node.state.replica.nodes
+            assert {nodes[leaver.node.node_id].status for leaver in leavers} == {Status.LEFT}
+    # With this loss, about one leaver in a thousand misses every confirmation from peers that then stop.
+    assert unconfirmed <= (2 if loss else 0)
 
 
 def test_node_that_has_left_reports_no_failure():
