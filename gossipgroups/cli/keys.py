@@ -192,7 +192,7 @@ def _show_keys(connection: Connection, selector: str | None, as_json: bool) -> N
     for row in () if as_json else rows:
         if row["lacked_by"] and not row["used_by"]:
             waited_for = name_list(tuple(names[node_id] for node_id in row["lacked_by"]))
-            print(f"No node switches to key {row['key_id']} while {waited_for} lack(s) it.")
+            print(f"If key {row['key_id']} is new, no node switches to it while {waited_for} lack(s) it.")
         if 0 < len(row["used_by"]) < len(live):
             users = name_list(tuple(names[node_id] for node_id in row["used_by"]))
             print(f"Do not remove key {row['key_id']} while {users} use(s) it.")
