@@ -13,7 +13,7 @@ from tests.docs.test_pages import ROOT, blocks_of, commands_of, failing_example
 
 SIMULATION = ROOT / "docs" / "simulation.md"
 TESTING = ROOT / "docs" / "testing.md"
-TUTORIAL = ROOT / "docs" / "tutorial.md"
+CHAT = ROOT / "docs" / "chat.md"
 
 
 def with_tables(page: str) -> str:

@@ -1,47 +1,38 @@
-"""Follows the chat service's page in a real shell, and compares the output with the page."""
+"""Follows the tutorial and the recipe for calls in a real shell, and compares the output with the page."""
 
 import re
 import shutil
-import subprocess
 
 import pytest
 
-from tests.docs.samples import TUTORIAL
-from tests.docs.test_pages import blocks_of, exchanges_of
-from tests.support.waiting import LIMIT, wait_until
-
-QUERIES = ("gossipgroups jobs", "cat workers.log")
-"""Commands that print the sample only once the processes in the background have caught up."""
-MEMBER = r"\S+-\d+(?= +(?:running|joined|left))"
-VARIABLE = rf"{MEMBER}|(?<=running shards )[-\d, ]+|─+|(?<=passed in ).*"
-"""Member ids, the numbers of their shards, the width of a table, and durations."""
+from tests.docs.test_pages import ROOT, blocks_of, exchanges_of
+from tests.support.waiting import wait_until
 
 
-def words_of(output):
-    return re.sub(VARIABLE, "*", output).split()
+def lines_of(output):
+    """Drop durations and the indentation of pytest, and group the lines by the agent that printed them."""
+    lines = re.sub(r"(?<=passed in ).*|(?<=\nE) +", "", output).strip().splitlines()
+    return sorted(lines, key=lambda line: re.findall(r"^\[\w+\]", line))
 
 
-def test_commands_print_what_the_page_shows(shell, tmp_path):
-    """This also runs the example's property test, with and without the fencing check."""
-    if not shutil.which("curl") or b"--rate" not in subprocess.check_output(["curl", "--help", "all"]):
-        pytest.skip("needs curl 7.84 or later")
+@pytest.mark.parametrize("page", ["groups.md", "calling.md"])
+def test_commands_print_what_the_page_shows(shell, tmp_path, page):
+    folder, shown = tmp_path / "checkout", ""
+    shutil.copy(ROOT / "examples" / "calling" / "recipe.py", folder)
+    # As in a terminal, each line must be one write, so that the lines of two agents cannot mix.
+    (folder / "sitecustomize.py").write_text("import sys; sys.stdout.reconfigure(line_buffering=True)")
+    shell('unset PYTHONUNBUFFERED; export PYTHONPATH="$PWD:$PYTHONPATH"')
+    printed = (folder / "terminal.log").read_text
 
-    def wait_for_output(command, shown):
-        def is_shown():  # in any order, because the workers start and stop concurrently
-            outputs.append(shell(command))
-            return sorted(words_of(outputs[-1])) == sorted(words_of(shown))
+    def is_shown():
+        return lines_of(printed()) == lines_of(shown)
 
-        outputs = []
-        wait_until(is_shown, lambda: outputs[-1], 3 * LIMIT)
-
-    install, *blocks = blocks_of(TUTORIAL)
-    shell(install.code.splitlines()[-1])  # the other lines install the packages
-    for block in blocks:
+    for block in blocks_of(ROOT / "docs" / page):
         if block.language == "python":
-            (tmp_path / "tutorial" / block.code.split()[1]).write_text(block.code, "utf-8")
-        elif block.language == "console":
-            for command, shown in exchanges_of(block):
-                if command.startswith(QUERIES):
-                    wait_for_output(command, shown)
-                else:
-                    assert words_of(shell(command)) == words_of(shown), f"{block}: {command}"
+            (folder / block.code.split()[1]).write_text(block.code, "utf-8")
+        else:
+            for command, output in exchanges_of(block):
+                shell(f"{{ {command}\n}} >> terminal.log")
+                shown += output
+                wait_until(is_shown, printed)
+    assert shown
