@@ -33,13 +33,17 @@ FIRST_DELAY, MAX_DELAY = 0.1, 5.0
 """Seconds before a failed connection is replaced. The delay doubles until one opens."""
 
 
+async def _until_joined(coordinator: BlockingCoordinator) -> None:
+    while coordinator.phase == "starting":  # with `on_ready`, until a seed answers
+        await asyncio.sleep(FIRST_DELAY)
+
+
 @asynccontextmanager
 async def advertised(
     coordinator: BlockingCoordinator, group: str, capabilities: Any, member_id: str | None = None
 ) -> AsyncIterator[None]:
     """Be a member during the block. Enter it once the server listens, and stop the server after it."""
-    while coordinator.phase == "starting":  # with `on_ready`, until a seed answers
-        await asyncio.sleep(FIRST_DELAY)
+    await _until_joined(coordinator)
     try:
         await coordinator.join_group(group, capabilities, member_id=member_id, create=True)
         yield
@@ -204,6 +208,7 @@ class Clients(Generic[C]):
     async def _follow(self, coordinator: BlockingCoordinator, group: str) -> None:
         coordinator.watch_leave_group(group, self._on_leave)
         try:
+            await _until_joined(coordinator)
             async for view in coordinator.views(group):
                 self._on_view(view)
         finally:

@@ -176,6 +176,26 @@ def test_server_serves_while_its_seeds_are_down():
     assert in_one_process(main, Stop("client"), url="gossip://10.0.0.9", on_ready=on_ready) == "ok"
 
 
+def test_client_that_starts_before_its_seed_calls_members_once_it_has_joined():
+    results = []
+
+    async def program(host):
+        if host == "alpha":
+            await asyncio.sleep(10)
+            config = uvicorn.Config(PlainTextResponse("ok"), "0.0.0.0", 0, log_config=None, lifespan="off")
+            async with get_coordinator("gossip://alpha?bind=0.0.0.0:7946", host) as coordinator:
+                await Server(config, coordinator, "agents").serve()
+            return
+        async with (
+            get_coordinator("gossip://alpha", host, on_ready=lambda coordinator: None) as coordinator,
+            Clients(coordinator, "agents", connect, (httpx.TransportError,)) as clients,
+        ):
+            results.append((await clients.call(request)).text)
+
+    Schedule(("client", "alpha"), (Wait(20),)).play(program, backend="asyncio", sockets=True, within=1)
+    assert results == ["ok"]
+
+
 def test_server_outlasts_the_clients_idle_connections():
     async def main(coordinator, server):
         serving = asyncio.create_task(server(port=80).serve())
