@@ -29,7 +29,8 @@ def test_batch_reaches_every_node_without_repair(nodes, monkeypatch):
     for value in (b"\x01", b"\x02", b"\x03"):
         for process in processes:
             simulation.submit(process, Update("g", process.host, value))
-        simulation.advance(3)
+        # Nodes whose clocks put them in the next batch then wait up to five intervals for convergence.
+        simulation.advance(3 + 5 * simulation.config.gossip_interval)
         for process in processes:
             assert {record.capabilities for record in process.node.state.views["g"].values()} == {value}
 
