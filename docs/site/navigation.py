@@ -5,8 +5,8 @@ import shutil
 from sphinx.application import Sphinx
 
 SECTIONS = {
-    "Start": "docs/install docs/groups docs/calling docs/concepts docs/examples docs/comparison",
-    "Build": "docs/jobs docs/messages docs/servers docs/tooz docs/chat",
+    "Start": "docs/install docs/tutorial docs/calling docs/concepts docs/examples docs/comparison",
+    "Build": "docs/groups docs/jobs docs/messages docs/servers docs/tooz docs/chat",
     "Test": "docs/testing-pytest docs/testing docs/testing-threads docs/simulation",
     "Operate": "docs/deployment docs/kubernetes docs/configuration docs/security docs/troubleshooting",
     "Reference": "docs/api docs/api-testing docs/cli docs/logs docs/process "

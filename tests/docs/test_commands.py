@@ -1,6 +1,7 @@
 """Runs the samples that `test_pages.py` only imports, or checks against `--help`."""
 
 import re
+import shutil
 import subprocess
 import sys
 
@@ -81,8 +82,9 @@ def test_property_test_passes(tmp_path):
 
 
 def test_longer_search_finds_the_tutorials_test(tmp_path):
-    for name in ("agent.py", "test_agent.py"):
-        code = sample("groups.md", f"# {name}").code
+    shutil.copy(ROOT / "examples" / "calling" / "recipe.py", tmp_path)
+    for name in ("agent.py", "client.py", "test_agents.py"):
+        code = sample("tutorial.md", f"# {name}").code
         (tmp_path / name).write_text(re.sub(r"max_examples=\d+", "max_examples=2", code), "utf-8")
     [command] = commands_of(sample("testing.md", "--minutes"))
     run([*command, "--cases", "1", "--jobs", "1"], tmp_path)

@@ -22,7 +22,7 @@ ROOT = Path(__file__).parents[2]
 DOCUMENTS = sorted([ROOT / "README.md", ROOT / "CONTRIBUTING.md", *(ROOT / "docs").rglob("*.md")])
 WALKTHROUGHS = {
     ROOT / "README.md",
-    *(ROOT / "docs" / f"{name}.md" for name in ("groups", "calling", "chat")),
+    *(ROOT / "docs" / f"{name}.md" for name in ("tutorial", "groups", "chat")),
 }
 """Pages whose listings and console sessions depend on each other. Each has a test file that runs them."""
 

@@ -1,21 +1,27 @@
-"""Follows the tutorial and the recipe for calls in a real shell, and compares the output with the page."""
+"""Follows the tutorial and the guide to groups in a real shell, and compares the output with the page."""
 
+import os
 import re
 import shutil
+import subprocess
+import sys
+from contextlib import ExitStack
+from pathlib import Path
 
 import pytest
 
 from tests.docs.test_pages import ROOT, blocks_of, exchanges_of
-from tests.support.waiting import wait_until
+from tests.support.process import spawned
+from tests.support.waiting import LIMIT, wait_until
 
 
 def lines_of(output):
-    """Drop durations and the indentation of pytest, and group the lines by the agent that printed them."""
-    lines = re.sub(r"(?<=passed in ).*|(?<=\nE) +", "", output).strip().splitlines()
+    """Drop pytest's durations, and group the lines by the agent that printed them."""
+    lines = re.sub(r"(?<=passed in ).*|(?<=failed in ).*", "", output).strip().splitlines()
     return sorted(lines, key=lambda line: re.findall(r"^\[\w+\]", line))
 
 
-@pytest.mark.parametrize("page", ["groups.md", "calling.md"])
+@pytest.mark.parametrize("page", ["tutorial.md", "groups.md"])
 def test_commands_print_what_the_page_shows(shell, tmp_path, page):
     folder, shown = tmp_path / "checkout", ""
     shutil.copy(ROOT / "examples" / "calling" / "recipe.py", folder)
@@ -36,3 +42,26 @@ def test_commands_print_what_the_page_shows(shell, tmp_path, page):
                 shown += output
                 wait_until(is_shown, printed)
     assert shown
+
+
+def test_client_reaches_the_agent_on_the_other_host(lab, tmp_path):
+    """The hosts have Debian's hosts file, and share a directory instead of `scp`."""
+    blocks = blocks_of(ROOT / "docs" / "tutorial.md")
+    shutil.copy(ROOT / "examples" / "calling" / "recipe.py", tmp_path)
+    for block in blocks:
+        if block.language == "python":
+            (tmp_path / block.code.split()[1]).write_text(block.code, "utf-8")
+    _, keygen, start = (block.code for block in blocks if block.language == "sh")
+    settings, seed, _ = start.splitlines()
+    path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
+    options = {"cwd": tmp_path, "env": os.environ | {"PATH": path}, "text": True}
+    subprocess.run(["bash", "-c", keygen.splitlines()[0]], check=True, **options)
+    hosts = lab.hosts(2, "10.8.0.{}/24")
+    with ExitStack() as stack:
+        for host, own, other, script in ((hosts[0], 1, 2, start), (hosts[1], 2, 1, f"{settings}\n{seed}")):
+            host.name_hosts(f"127.0.0.1 localhost\n127.0.1.1 seed-{own}\n10.8.0.{other} seed-{other}\n")
+            command = *host.within, "bash", "-c", f"{script}\nwait"
+            stack.enter_context(spawned(*command, start_new_session=True, **options))
+        command = *hosts[1].within, "bash", "-c", f"{settings}\npython client.py review"
+        printed = subprocess.check_output(command, timeout=LIMIT, **options)
+    assert re.fullmatch(r"agent-\S+ did the review task\n", printed)
