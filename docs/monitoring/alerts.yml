@@ -1,5 +1,6 @@
 # Prometheus alert rules. Each job is treated as one cluster, and must be scraped at least once a minute.
 # See docs/troubleshooting.md for how to diagnose each alert.
+# An alert fires up to two scrape intervals and one evaluation interval later than its rule states.
 groups:
   - name: gossipgroups
     rules:
@@ -22,6 +23,8 @@ groups:
           group by (job, instance) (gossipgroups_reachable and gossipgroups_reachable offset 3m)
             unless on (job, instance) resets(gossipgroups_sent_datagrams_total[4m]) > 0
 
+      # Lasts as long as any target is down, and otherwise for a week, as when the targets have left service discovery.
+      # For a cluster that may never have started, alert on absent(gossipgroups_reachable{job="prod"}).
       - alert: GossipgroupsClusterDown
         expr: last_over_time(job:gossipgroups_known:info[7d]) unless on (job) gossipgroups_reachable
         for: 3m
@@ -39,6 +42,8 @@ groups:
           summary: "{{ $labels.instance }} reports no gossipgroups metrics, although other nodes do"
           description: It is down, waits for a seed, or has a blocked event loop. See its log.
 
+      # Needs metrics that another thread serves, such as prometheus-client's start_http_server with a
+      # CoordinatorCollector. If the blocked loop serves them, GossipgroupsNodeSilent fires instead.
       - alert: GossipgroupsEventLoopBlocked
         expr: gossipgroups_blocked_seconds > 0
         labels: {severity: critical}
@@ -108,6 +113,7 @@ groups:
 
       # One node has seen idle shards at every scrape for 3 minutes, in which no node came or went. Otherwise the
       # scrapes may have caught successive handovers, so all nodes must have seen idle shards for 15 minutes.
+      # A rollout whose handovers leave no pause for 15 minutes therefore fires it too.
       - alert: GossipgroupsJobRunsNowhere
         expr: |
           (
@@ -128,6 +134,7 @@ groups:
           description: Run 'gossipgroups jobs' on any cluster host to see which, and why.
 
       # The metrics do not identify shards. A rollout always has some that load, but its loads also start and end.
+      # If a healthy load takes 20 minutes, raise 'for'.
       - alert: GossipgroupsLoadHangs
         expr: |
           sum by (job, instance) (gossipgroups_local_shards{state="loading"}) > 0
