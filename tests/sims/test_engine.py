@@ -17,7 +17,6 @@ from gossipgroups.protocol.groups.rules import Create, Join
 from gossipgroups.testing.latency import Constant
 from gossipgroups.testing.medium import BOOKKEEPING_BYTES, Line
 from sims.engine import Clock, Cost, Process, Simulation, Trace, Watcher, address_of, host_of
-from sims.schedules import draw, replay
 
 pytestmark = pytest.mark.usefixtures("untraced")
 
@@ -26,10 +25,10 @@ IDEAL_LINK = Line(latency=Constant(0.001))
 
 
 def cluster(
-    count: int, seed: int = 0, *, watchers: Sequence[Watcher] = ()
+    count: int, seed: int = 0, *, watchers: Sequence[Watcher] = (), config: Config = Config.lan()
 ) -> tuple[Simulation, list[Process]]:
     """Return a simulation with `count` processes that have formed a cluster."""
-    simulation = Simulation(seed, Config.lan(), line=IDEAL_LINK, watchers=watchers)
+    simulation = Simulation(seed, config, line=IDEAL_LINK, watchers=watchers)
     seeds = [address_of(0)]
     processes = [simulation.start(address_of(slot), seeds=seeds) for slot in range(count)]
     simulation.advance(3)
@@ -37,22 +36,18 @@ def cluster(
     return simulation, processes
 
 
-@pytest.mark.parametrize("hash_seed", ["0", "1"])
-def test_trace_is_independent_of_hash_seed(hash_seed: str) -> None:
+def test_trace_is_independent_of_hash_seed() -> None:
     code = (
         "from sims.schedules import draw, replay\n"
         "print(*(replay(draw(seed)).simulation.trace_hash for seed in range(4)))"
     )
-    result = subprocess.run(
-        [sys.executable, "-c", code],
-        env={**os.environ, "PYTHONHASHSEED": hash_seed},
-        cwd=ROOT,
-        check=True,
-        capture_output=True,
-        text=True,
+    hashes, others = (
+        subprocess.check_output(
+            [sys.executable, "-c", code], env={**os.environ, "PYTHONHASHSEED": hash_seed}, cwd=ROOT, text=True
+        ).split()
+        for hash_seed in "01"
     )
-    hashes = [replay(draw(seed)).simulation.trace_hash for seed in range(4)]
-    assert result.stdout.split() == hashes
+    assert hashes == others
     assert len(set(hashes)) == 4
 
 
@@ -213,7 +208,9 @@ def test_stop_notifies_peers_but_crash_does_not() -> None:
 
 
 def test_unacknowledged_stop_exits_after_leave_timeout() -> None:
-    simulation, (first, second) = cluster(2)
+    # A stop does not wait for a peer that it suspects.
+    patient = Config.lan().but(probe_period=20, probe_timeout=10, probe_timeout_min=10)
+    simulation, (first, second) = cluster(2, config=patient)
     simulation.medium.cut(first.host, second.host)
     simulation.stop(second)
     simulation.advance(Config.lan().leave_timeout - 0.1)
