@@ -71,10 +71,12 @@ class ConvergenceExchange:
         )
         # Repeat, because reporting a creation can unblock its group.
         while settled := self._close():
+            # Any other round may date from an earlier time at which the live set was the same.
+            covers_live_set = any(scope in self._reports.pending for scope in settled)
             for scope in settled:
                 self._report(scope, now, converged=True)
-            if self._convergence.is_separated:
-                self._report(ROOT, now, converged=True)  # only the live set is left, which they cover too
+            if covers_live_set and self._convergence.is_separated:
+                self._report(ROOT, now, converged=True)  # it stands only for the live set now
         for scope in self._reports.overdue(now):
             self._report(scope, now, converged=False)
             if scope == ROOT:

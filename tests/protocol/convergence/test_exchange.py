@@ -158,6 +158,25 @@ def test_creation_completes_with_its_epoch_while_the_root_keeps_changing():
     assert (node.events(), node.result(number)) == ([GroupCreated("new", True)], True)
 
 
+@pytest.mark.parametrize("is_new_round", [False, True])
+def test_only_a_new_round_of_a_group_confirms_a_recovered_node(is_new_round):
+    node = Exchange()
+    node.merge(a_node(2, 0, Status.SUSPECT), a_record("g", "m", 1))
+    old = node.tracker.entry("g")
+    ack = 1 << node.state.live.index(a_node(1).node_id)
+    node.receive(Acks, old._replace(bits=bytes([ack])))
+    node.turn()
+    node.merge(a_node(2, 0, Status.DEAD))
+    node.turn(1.1 * node.tracker.poller.max_wait)
+    node.merge(GroupRegister("other", 1))
+    node.acknowledge(epoch_scope("other"))
+    node.merge(a_node(2, 1), *[a_record("g", "n", 1)] * is_new_round)
+    number = node.submit(Settle())
+    node.acknowledge("g")
+    assert node.tracker.is_separated
+    assert node.result(number) is (True if is_new_round else None)
+
+
 def test_converged_members_are_reported_as_soon_as_their_creation_is_overdue():
     node = Exchange()
     node.submit(Create("new"))
