@@ -109,9 +109,9 @@ def pytest_itemcollected(item):
         item.add_marker(pytest.mark.skip("the seeds are shifted"))
 
 
-@pytest.fixture(scope="module")
-def unshifted_seeds():
-    """For tests that compare their results with those of a child process, whose seeds are not shifted."""
+@contextmanager
+def without_shift() -> Iterator[None]:
+    """For results that are compared with those of a child process, whose seeds are not shifted."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(random.Random, "__init__", _seed_generator)
         yield

@@ -643,6 +643,7 @@ advertised address.
 """
 
 
+@pytest.mark.stored_output
 def test_node_and_its_clone_may_acknowledge_different_views(monkeypatch: pytest.MonkeyPatch) -> None:
     class AnyCookie(bytes):
         def __ne__(self, other):

@@ -36,6 +36,7 @@ from sims.report.film import KINDS, LOST, Film
 from sims.report.page import page
 from sims.report.results import Found, Missing, find
 from sims.report.scenario import FIRST_SIDE, LINE, NODES, Scenario, filmed
+from tests.conftest import SEED_SHIFT, without_shift
 from tests.support.browser import WAIT, chromium, console_messages, emulate
 from tests.support.tiny_experiment import EXPERIMENT
 
@@ -144,7 +145,8 @@ def test_recording_is_deterministic(film: Film) -> None:
         timeout=300,
         check=True,
     )
-    assert done.stdout.strip() == film.json()
+    with without_shift():
+        assert done.stdout.strip() == (filmed(SEED) if SEED_SHIFT else film).json()
     assert filmed(SEED + 1).trace != film.trace
 
 

@@ -31,6 +31,7 @@ from sims.run.simulate import schedule_of, simulate
 from sims.schedules import BadDocument, dump, load
 from sims.schedules.schedule import begin
 from sims.schedules.steps import Launch
+from tests.conftest import without_shift
 
 ROOT = Path(__file__).parents[2]
 SHIPPED = sorted((ROOT / "sims" / "scenarios").glob("*.toml"))
@@ -394,6 +395,7 @@ def test_summary_fits_one_screen() -> None:
     assert "at 10 s: cut [b]x[/b] for 20 s" in lines
 
 
+@without_shift()
 def test_runs_are_pooled_identically_by_worker_processes() -> None:
     flags = "--nodes 4 --power-off 1"
     singles = [figures_of(f"{flags} --seed {seed}")[0]["others"]["leave_seconds"] for seed in (1, 2, 3)]

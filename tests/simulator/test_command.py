@@ -16,6 +16,7 @@ from gossipgroups.cli.commands import gossipgroups
 from gossipgroups.simulator.command import simulate
 from sims.run.command import run
 from sims.schedules import load
+from tests.conftest import without_shift
 
 AGENTS = "tests.simulator.agents"
 
@@ -167,6 +168,7 @@ def test_too_few_members_leave_shards_idle_until_the_end() -> None:
 
 
 @pytest.mark.long
+@without_shift()
 def test_runs_are_pooled_identically_by_worker_processes() -> None:
     flags = f"--nodes 3 --kill 1@1s --duration 3s --program {AGENTS}:in_threads --runs 2"
     pooled = report(f"{flags} --jobs 2")

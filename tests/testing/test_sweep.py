@@ -23,6 +23,7 @@ from gossipgroups.testing import sweep as sweeping
 from gossipgroups.testing.search import search
 from gossipgroups.testing.sweep import CaseFailed, Where, options, sweep, sweep_on
 from sims.experiments.experiment import Row, Scale
+from tests.conftest import without_shift
 from tests.support.process import CAPTURED, is_running, spawned
 from tests.support.tiny_experiment import EXPERIMENT, Case, ScriptedCase, run, run_scripted
 from tests.support.waiting import LIMIT, wait_until
@@ -33,9 +34,10 @@ CASES = [Case(nodes, seed) for nodes in (2, 3) for seed in range(6)]
 
 
 @pytest.fixture(scope="module")
-def expected(unshifted_seeds) -> list[list[Row]]:
+def expected():
     """The reference results, computed without a sweep."""
-    return [run(case) for case in CASES]
+    with without_shift():
+        yield [run(case) for case in CASES]
 
 
 def test_sweep_in_process(expected: list[list[Row]]) -> None:
