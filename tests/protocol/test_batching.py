@@ -7,7 +7,7 @@ from dataclasses import replace
 from itertools import pairwise
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from gossipgroups.config import Config
@@ -365,6 +365,7 @@ def test_leaving_node_rejects_pending_updates() -> None:
 
 
 @given(st.floats(0, 1e6), st.lists(st.floats(0, 0.3), max_size=200), st.sampled_from([2, 17, 18, 300]))
+@example(0.0, [0.0, 0.0], 900)  # at the full rate, these would take longer than the longest delay
 def test_batch_times_are_aligned_and_rate_limited(start: float, gaps: list[float], members: int) -> None:
     config, live = Config.lan(), a_live_set(*range(members))
     one, other = (

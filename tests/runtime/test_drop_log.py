@@ -14,6 +14,7 @@ from gossipgroups.protocol.wire.messages import Nack
 from gossipgroups.runtime.drop_log import (
     DROP_ADVICE,
     LOG_BURST,
+    LOG_INTERVAL,
     MAX_KNOWN_HOSTS,
     MAX_UNKNOWN_HOSTS,
     PERSISTENT_COUNT,
@@ -117,13 +118,20 @@ def test_log_volume_is_bounded_for_any_senders(caplog: pytest.LogCaptureFixture)
     for number in range(10_000):
         rig.drop("forged", _unknown_host(number))
     assert len(rig.take_lines()) <= LOG_BURST + 5
-    assert len(rig.log._logged_unknown) <= MAX_UNKNOWN_HOSTS
     for number in range(3, 1503):
         rig.node._merge(a_node(number), rig.wire.now)
     for reason in ANONYMOUS_REASONS:
         for number in range(3, 1503):
             rig.drop(reason, an_address(number))
     assert len(rig.take_lines()) <= MAX_KNOWN_HOSTS + 4 * len(ANONYMOUS_REASONS)
+
+
+def test_memory_is_bounded_for_senders_that_respect_the_rate_limit(caplog: pytest.LogCaptureFixture) -> None:
+    rig = Rig(caplog)
+    for number in range(2 * MAX_UNKNOWN_HOSTS):
+        for reason in ("forged", "elsewhere"):
+            rig.drop(reason, _unknown_host(number), after=number * LOG_INTERVAL)
+    assert len(rig.log._logged_unknown) == len(rig.log._elsewhere) == MAX_UNKNOWN_HOSTS
 
 
 def test_cloned_node_is_identified_despite_other_drops(caplog: pytest.LogCaptureFixture) -> None:

@@ -307,15 +307,18 @@ def test_failed_member_emits_one_leave() -> None:
 
 
 @pytest.mark.parametrize("is_reported", [False, True])
-def test_forgotten_group_leaves_no_state_behind(is_reported) -> None:
+@pytest.mark.parametrize("is_separated", [False, True])
+def test_forgotten_group_leaves_no_state_behind(is_reported, is_separated) -> None:
     reporter = Reporter(*NODES, GROUP, a_record("g", "a", 1))
     if is_reported:
         reporter.report(ROOT, converged=False)
         reporter.report("g", converged=False)
     reporter.merge(a_record("g", "a", 1, clock=2, capabilities=None), a_record("g", "b", 2))
+    if is_separated:
+        assert reporter.reports.separate_epochs(0.0) == ["g"]
     reporter.reports.forget("g")
-    tables = vars(reporter.reports).items()
-    assert [name for name, table in tables if isinstance(table, dict | set) and "g" in table] == []
+    tables, scopes = vars(reporter.reports).items(), {"g", epoch_scope("g")}
+    assert [name for name, table in tables if isinstance(table, dict | set) and scopes & set(table)] == []
 
 
 def test_group_that_missed_its_deadline_is_unconverged_until_a_round_completes() -> None:

@@ -18,7 +18,7 @@ from gossipgroups.protocol.convergence.polls import (
 )
 from gossipgroups.protocol.convergence.tracker import MIN_NODES_TO_SKIP_POLLS, ConvergenceTracker
 from gossipgroups.protocol.ids import CLAIM_GROUPS, NodeId
-from gossipgroups.protocol.registers import MAX_COUNTER, hash_bytes
+from gossipgroups.protocol.registers import MAX_COUNTER, GroupRegister, hash_bytes
 from gossipgroups.protocol.spanning import BRANCHES
 from gossipgroups.protocol.swim.live import LiveSet
 from gossipgroups.protocol.wire.messages import ROOT, WHOLE, Entry, Scope
@@ -847,8 +847,11 @@ def _complete(cluster: Cluster, scope: Scope, index: int = 0) -> list[Scope]:
 def test_forgotten_group_leaves_no_state_behind() -> None:
     node = Cluster(3).nodes[0]
     node.update("g", 5, 0.0)
+    scopes = {"g", node.track_epoch(GroupRegister("g", 1), 0.0, reopen=True)}
     node.forget("g")
-    assert [name for name, table in vars(node).items() if isinstance(table, dict) and "g" in table] == []
+    assert [
+        name for name, table in vars(node).items() if isinstance(table, dict) and scopes & set(table)
+    ] == []
 
 
 def test_pause_postpones_the_polls_of_an_open_group() -> None:
