@@ -38,7 +38,7 @@ def test_host_is_assumed_to_rate_limit_after_a_burst_of_icmp_errors() -> None:
 @pytest.mark.long
 @pytest.mark.usefixtures("untraced_test")
 def test_multi_node_crash_is_usually_detected_within_two_seconds() -> None:
-    """The kernel's limit on ICMP errors can cost one more probe period."""
+    """The kernel's limit on ICMP errors costs one run in twelve up to two more probe periods."""
     seconds = sorted(map(_time_to_detect_a_crash_of_many, [1, 2, 3, 5]))
     assert (seconds[1] <= 2, seconds[-1] <= 4.1) == (True, True), seconds
 

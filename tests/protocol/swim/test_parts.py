@@ -100,10 +100,13 @@ def test_crash_is_detected_with_and_without_optional_features(omit: tuple[Part, 
 
 @pytest.mark.long
 def test_shuffled_order_has_higher_peak_load() -> None:
-    def probed(*omit: Part) -> set[int]:
+    def peak(*omit: Part) -> int:
+        """Return the most datagrams that a node receives in one probe period."""
         simulation, processes = _cluster(*omit)
-        before = [process.node.stats.received for process in processes]
-        simulation.advance(60.0)
-        return {process.node.stats.received - old for process, old in zip(processes, before, strict=True)}
+        totals = []
+        for _ in range(60):
+            totals.append([process.node.stats.received for process in processes])
+            simulation.advance(1.0)
+        return max(new - old for counts in zip(*totals, strict=True) for old, new in pairwise(counts))
 
-    assert max(probed(Part.EVEN_PROBES)) > max(probed())
+    assert peak(Part.EVEN_PROBES) > peak()
