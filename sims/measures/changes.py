@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from math import inf
 
 from gossipgroups.events import Event, GroupEvent
 from gossipgroups.protocol.convergence.operations import Outcome
@@ -21,8 +22,8 @@ class Change:
 
     member: str
     wanted_at: float
-    clock: int
-    """The logical clock of the membership record that carries the change."""
+    clock: float
+    """The logical clock of the membership record that carries the change, or infinity while it is held."""
     submitted_at: float
     reported_at: float = 0.0
     waiting_for: int = 0
@@ -40,6 +41,8 @@ class Changes(Watcher):
         """Group events reported before they had converged."""
         self._group = group
         self._unreported: dict[Process, dict[Change, None]] = {}
+        self._held: dict[Process, list[Change]] = {}
+        """The changes that each process has not applied yet, because it batches them."""
 
     def began(self, simulation: Simulation) -> None:
         self._simulation = simulation
@@ -51,10 +54,8 @@ class Changes(Watcher):
         """Submit a join or leave and start tracking it."""
         simulation = self._simulation
         simulation.submit(process, command)
-        record = process.node.state.replica.records[self._group][command.member]
-        change = Change(
-            command.member, wanted_at, record.clock, simulation.now, waiting_for=len(self._unreported)
-        )
+        change = Change(command.member, wanted_at, inf, simulation.now, waiting_for=len(self._unreported))
+        self._held.setdefault(process, []).append(change)
         self.changes.append(change)
         for unreported in self._unreported.values():
             unreported[change] = None
@@ -68,6 +69,9 @@ class Changes(Watcher):
                     self.converged += 1
                 else:
                     self.unconverged += 1
+        if process in self._held and process.node.idle:
+            for change in self._held.pop(process):
+                change.clock = process.node.state.replica.records[self._group][change.member].clock
         unreported = self._unreported[process]
         if not unreported or self._group in process.node._reports.pending:
             return

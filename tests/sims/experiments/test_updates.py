@@ -6,8 +6,9 @@ from statistics import median
 
 import pytest
 
+from gossipgroups.protocol.batching.gate import ChangeGate
 from sims.experiments.experiment import Row, Scale
-from sims.experiments.updates import EXPERIMENT, Case, run
+from sims.experiments.updates import EXPERIMENT, GROUP, Case, run
 from sims.measures.rows import number
 from tests.sims.experiments.plots import checked_plot
 
@@ -28,6 +29,14 @@ def test_updates_do_not_delay_joins_and_leaves(rows: list[Row]) -> None:
     more = [run(Case(nodes=16, loss=0.0, rate=5.0, seconds=6.0, seed=seed))[0] for seed in range(2, 6)]
     assert {row["untold"] for row in (quiet, busy, *more)} == {0}
     assert median(number(row, "p50_s") for row in (busy, *more)) < 1.5 * number(quiet, "p50_s")
+
+
+def test_joins_and_leaves_that_are_batched_count_their_wait(monkeypatch) -> None:
+    monkeypatch.setattr(ChangeGate, "holds", lambda self, now, scope=None: scope == GROUP and now % 1 < 0.8)
+    monkeypatch.setattr(ChangeGate, "deadline", lambda self, now: now + 0.05)
+    (row,) = run(Case(nodes=3, loss=0.0, rate=0.0, seconds=4.0, seed=1))
+    assert row["untold"] == 0
+    assert number(row, "p90_s") > 0.3
 
 
 def test_capability_updates_cost_less_than_one_datagram_each(rows: list[Row]) -> None:
