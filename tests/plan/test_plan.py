@@ -190,7 +190,8 @@ def test_wait_combines_uniform_period_with_delays() -> None:
 @pytest.mark.parametrize("connections", [0, 3])
 def test_predictions_match_a_short_simulation(connections: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(PRESETS, "lan", lambda: Config.lan().but(connections=connections))
-    rows = run(Case("lan", 8, idle_periods=30, joins=10, crashes=10, seed=5))
+    # Without TCP, the time to the next probe spreads a crash's detection over a whole period.
+    rows = run(Case("lan", 8, idle_periods=30, joins=10, crashes=10 if connections else 24, seed=5))
     # A single lost datagram dominates these short times.
     quick = ("change", "process crash") if connections else ("change",)
     ratios = {

@@ -129,7 +129,8 @@ def test_figures_agree_with_the_engine(tmp_path: Path) -> None:
 
 @pytest.mark.long
 def test_every_fault_has_its_effect_and_ends() -> None:
-    faults = "--stop 1:3s@1s --busy 1:5s@8s --pause 1:5s@15s --cut 1:9s@24s --restart 1@38s --add 1@44s"
+    # A node that has refuted late, as a busy one may, gets about 6 s in its pause.
+    faults = "--stop 1:3s@1s --busy 1:5s@8s --pause 1:8s@14s --cut 1:9s@24s --restart 1@38s --add 1@44s"
     phases = report(f"--nodes 3 --shards 4 {faults} --duration 50s")["phases"][2:]
     assert [phase["leave_callbacks"] for phase in phases] == [2, 0, 2, 4, 2, 0]
     assert [bool(phase["evicted"]) for phase in phases] == [False, False, True, True, False, False]
