@@ -87,10 +87,15 @@ async def test_seed_refresh_recovers_from_an_internal_error(monkeypatch, interna
 
 async def test_simulated_network_propagates_internal_errors(monkeypatch, autojump_clock):
     with SimulatedNetwork(), trio.fail_after(LIMIT):
-        async with (
-            open_coordinator("one", bind="10.0.0.1:7946", seeds=()) as one,
-            open_coordinator("two", bind="10.0.0.2:7946", seeds=["10.0.0.1"]),
-        ):
-            monkeypatch.setattr(Connections, "_update_wanted", fail)
+        async with open_coordinator("one", bind="10.0.0.1:7946", seeds=()) as one:
+            async with open_coordinator("two", bind="10.0.0.2:7946", seeds=["10.0.0.1"]):
+                await trio.sleep(2)
+                update, node_id = Connections._update_wanted, one.node.node_id
+                monkeypatch.setattr(
+                    Connections,
+                    "_update_wanted",
+                    lambda self, now: (fail if self._me == node_id else update)(self, now),
+                )
+            # The stop of its peer makes it close a connection.
             with pytest.raises(CoordinatorClosed, match="injected"):
                 await one.wait_stopped()

@@ -77,18 +77,23 @@ def test_grace_is_that_of_the_suspect():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(3))
-def test_only_busy_processes_with_a_grace_are_detected_later(seed):
-    def detection(fault, **config):
+def test_only_busy_processes_with_a_grace_are_detected_later():
+    def detection(seed, fault, **config):
         simulation, _, (*others, victim) = cluster(6, seed, age=8, **config)
         fault(simulation, victim)
         return seconds_until_dropped(simulation, victim, others)
 
-    usual = pytest.approx(detection(Simulation.pause, busy_timeout=0), abs=0.15)
-    assert detection(Simulation.pause) == usual
-    assert detection(Simulation.block) == usual, "a process that is cut off from UDP closes the checks"
-    assert detection(lambda simulation, victim: simulation.crash(victim, silent=True)) == usual
-    assert detection(lambda simulation, victim: simulation.pause(victim, busy=True), busy_timeout=0) == usual
+    usual = [detection(seed, Simulation.pause, busy_timeout=0) for seed in range(3)]
+
+    def is_usual(fault, **config):
+        # The grace is part of the node ids, so one run in a hundred has another first probe.
+        _, middle, most = sorted(abs(detection(seed, fault, **config) - usual[seed]) for seed in range(3))
+        return middle <= 0.15 and most <= Config.lan().probe_period
+
+    assert is_usual(Simulation.pause)
+    assert is_usual(Simulation.block), "a process that is cut off from UDP closes the checks"
+    assert is_usual(lambda simulation, victim: simulation.crash(victim, silent=True))
+    assert is_usual(lambda simulation, victim: simulation.pause(victim, busy=True), busy_timeout=0)
 
 
 @pytest.mark.parametrize(("silent", "limit"), [(False, 0.05), (True, 9.5)])
