@@ -149,9 +149,9 @@ def test_crashed_node_does_not_isolate_its_subtree() -> None:
         {member: record.clock for member, record in node.state.views["g"].items()} for node in wire.running
     ]
     assert all(set(view) == {f"m{index}" for index in range(3, 20)} for view in stored)
-    assert all(
-        max(clocks) - min(clocks) <= 3 for clocks in zip(*(view.values() for view in stored), strict=True)
-    )
+    for member in stored[0]:
+        clocks = [view[member] for view in stored]
+        assert max(clocks) - min(clocks) <= 3
 
 
 def test_updates_are_coalesced_but_immediately_visible_locally() -> None:
