@@ -228,7 +228,9 @@ class SeedsUnreachable(GossipError):
         hint: str = "",
         key: str = "",
     ) -> None:
-        advice = hint or "raise join_timeout, or check the seed's load and the link's packet loss"
+        advice = (
+            hint or "raise join_timeout, or check the seed's load, and that its large datagrams are not lost"
+        )
         super().__init__(
             f"cannot fetch the cluster's whole state from {', '.join(seeds)} within {seconds:g} s: got "
             f"{received:,} record(s); {advice}"

@@ -172,9 +172,10 @@ async def test_blocking_start_returns_after_a_second(autojump_clock):
         assert notes == ["returned", "ready"]
 
 
-async def test_unfinished_download_is_not_reported_as_a_missing_seed(autojump_clock, caplog):
+@pytest.mark.parametrize("members", [1, 5, 40])
+async def test_unfinished_download_is_not_reported_as_a_missing_seed(autojump_clock, caplog, members):
     async with open_site() as site, gg.open_coordinator("seed", bind="seed:7946", seeds=()) as seed:
-        for number in range(40):  # a start takes a few missing records for changes in flight
+        for number in range(members):
             await seed.join_group("large", bytes(500), member_id=f"member-{number}", create=True)
         site.network.line = site.network.line.but(mtu=500)
         site.start_worker("a")
