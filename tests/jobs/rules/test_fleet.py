@@ -83,4 +83,5 @@ def test_bound_is_exceeded_without_a_rule(rule, monkeypatch):
 @pytest.mark.parametrize(("kind", "stall"), [("sleep", 20), ("suspend", 0)])
 def test_clock_stops_only_in_a_suspension(kind, stall):
     fleet = check(FleetCase(steps=(Leave(kind, "a"), Wait(20), Return(), Wait(2))))
-    assert fleet.pods["a0"].coordinator.stats()["stalled_seconds"] == pytest.approx(stall, abs=1)
+    # A node that would have slept until its next probe anyway does not count that time.
+    assert stall - 1.2 <= fleet.pods["a0"].coordinator.stats()["stalled_seconds"] <= stall + 1
