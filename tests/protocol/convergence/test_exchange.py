@@ -140,12 +140,12 @@ def test_repeated_entry_does_not_reopen_an_epoch():
         node.turn()
 
 
-def test_converged_epoch_does_not_report_the_creation_of_another_group():
+def test_converged_scopes_do_not_report_the_creation_of_another_group():
     node = Exchange()
-    number = node.submit(Create("new"))
+    number = node.submit(join(), Create("new"))
     node.receive(Acks, node.epoch_entry("g"))
-    node.turn()
-    assert (node.events(), node.result(number)) == ([], None)
+    node.acknowledge("g")
+    assert (node.events(), node.result(number)) == ([MemberJoinedGroup("g", True, "m")], None)
 
 
 def test_creation_completes_with_its_epoch_while_the_root_keeps_changing():
