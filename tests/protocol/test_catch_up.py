@@ -6,7 +6,7 @@ import pytest
 
 from gossipgroups.config import Config
 from gossipgroups.protocol import anti_entropy
-from gossipgroups.protocol.catch_up import MAX_CATCH_UP_ROUNDS, CatchUp
+from gossipgroups.protocol.catch_up import MAX_CATCH_UP_ROUNDS, ROUNDS_IN_FLIGHT, CatchUp
 from gossipgroups.protocol.groups.digest import bucket_of, pack_hashes
 from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.groups.rules import Create
@@ -16,7 +16,7 @@ from gossipgroups.protocol.remote_reader import Observer
 from gossipgroups.protocol.seed_wait import JOINING_SEED_RETRIES, SeedWait
 from gossipgroups.protocol.wire.messages import Hashes, Interval
 from tests.protocol.test_remote_reader import a_seal, a_seed, observe
-from tests.support.nodes import Wire, a_peer, an_id
+from tests.support.nodes import Wire, a_peer, an_id, replica_of
 
 
 def join(groups, repair_datagrams):
@@ -75,3 +75,15 @@ def test_node_waits_for_a_joining_seed_that_still_sends_registers():
         wait.extend_wait()
         wait.update([seed.address], [seed.address], now, is_seed=False)
     assert start.is_waiting
+
+
+@pytest.mark.parametrize("do_registers_arrive", [False, True])
+def test_round_that_lists_overdue_registers_is_served_only_if_some_arrive(do_registers_arrive):
+    download, seed = CatchUp(replica_of([]), StartPhase(), Config.lan().repair_datagrams), an_id(1)
+    for _ in range(ROUNDS_IN_FLIGHT + 2):
+        download.on_reply(seed, Hashes([Interval(0, 2**64 - 1, pack_hashes([7]))]))
+        if do_registers_arrive:
+            download.on_reply(seed)
+        download.on_ack(seed)
+        download.count_reply(seed)
+    assert download.unserved == (0 if do_registers_arrive else 1)
