@@ -93,8 +93,8 @@ def test_zero_cost_turn_does_not_spin() -> None:
     assert [len(process.node.state.live) for process in processes] == [4] * 4
 
 
-@pytest.mark.parametrize("rate", [0.7, 0.95, 1.05, 1.4])
-def test_probe_rate_follows_the_fastest_clock(rate: float) -> None:
+@pytest.mark.parametrize(("rate", "least"), [(0.5, 1), (0.7, 3), (0.95, 3), (1.05, 3), (1.4, 3), (2.0, 1)])
+def test_probe_rate_follows_the_fastest_clock(rate: float, least: int) -> None:
     def sent(seed: int) -> list[int]:
         simulation, processes = cluster(3, seed)
         simulation.skew(processes[0], rate)
@@ -106,7 +106,7 @@ def test_probe_rate_follows_the_fastest_clock(rate: float) -> None:
     # A ping and an ack in each period. A slow node skips a probe that is due late in a period,
     # if the clock that it adopts is already in the next.
     expected = [pytest.approx(120 * max(1.0, rate), rel=0.1)] * 3
-    assert sum(sent(seed) == expected for seed in range(5)) >= 3
+    assert sum(sent(seed) == expected for seed in range(5)) >= least
 
 
 def test_forward_clock_jump_causes_no_suspicions() -> None:
