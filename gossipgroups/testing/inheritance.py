@@ -13,9 +13,9 @@ from __future__ import annotations
 
 import queue
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import nullcontext, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from functools import partial, wraps
 from multiprocessing.pool import ThreadPool
 from typing import Any
@@ -25,7 +25,7 @@ from gossipgroups.testing.patches import Patches
 from gossipgroups.testing.real_sockets import GUARDS
 from gossipgroups.testing.scheduler import START_WORKER
 from gossipgroups.testing.threads.python_internals import threads_of
-from gossipgroups.testing.threads.turns import VirtualTime, clock_offset, here, outside
+from gossipgroups.testing.threads.turns import VirtualTime, clock_offset, here, outside, parked
 from gossipgroups.testing.virtual_loop import Killed
 from gossipgroups.transport.network import KERNEL, Network, current_network
 
@@ -149,3 +149,17 @@ inheritance = Patches(
     | {START_WORKER: _wrap_start_worker}
     | GUARDS
 )
+
+
+@contextmanager
+def inheriting() -> Iterator[None]:
+    """Install the wrappers for a block, and for the threads that outlive it."""
+    try:
+        with inheritance.applied():
+            yield
+    finally:
+        # A thread cannot report its own end if it is parked, or if another library has replaced its `run`.
+        with outside():
+            started = {user for user in inheritance.users.copy() if getattr(user, "ident", None)}
+            for thread in started - (set(threading.enumerate()) - parked):
+                inheritance.remove_user(thread)

@@ -40,7 +40,7 @@ from gossipgroups.testing.clocks import WALL_TIME_AT_ZERO, use_virtual_clocks
 from gossipgroups.testing.connections import SimulatedConnections
 from gossipgroups.testing.directory import SharedDirectory
 from gossipgroups.testing.hosts import LOOPBACK, Hosts
-from gossipgroups.testing.inheritance import inheritance
+from gossipgroups.testing.inheritance import inheriting
 from gossipgroups.testing.medium import Line
 from gossipgroups.testing.process import Process, current_process
 from gossipgroups.testing.program_logs import program_logs
@@ -114,7 +114,7 @@ class SimulatedNetwork:
         if self._on_exit is not None:
             raise InvalidValue(f"{self!r} is already active; use a separate network for each `with` block")
         self._on_exit = ExitStack()
-        self._on_exit.enter_context(inheritance.applied())
+        self._on_exit.enter_context(inheriting())
         self._on_exit.enter_context(seeded_scheduler(self.seed))
         self._on_exit.callback(current_network.reset, current_network.set(self))
         return self
@@ -255,8 +255,8 @@ class SimulatedNetwork:
         try:
             with ExitStack() as patches:
                 # A program can run outside the network's block.
-                for each in (inheritance, grpc_guards(), program_logs):
-                    patches.enter_context(each.applied())
+                for each in (inheriting(), grpc_guards().applied(), program_logs.applied()):
+                    patches.enter_context(each)
                 if not isinstance(loop, ThreadedProgram):
                     patches.enter_context(own_signals.applied())
                 if self._has_sockets:

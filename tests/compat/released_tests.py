@@ -48,9 +48,6 @@ SKIPPED = {
     "it expects dead nodes in 'lacked_by', which made a finished rotation look unfinished": (
         "cli/test_keys.py::test_keys_list_omits_dead_nodes_that_have_restarted",
     ),
-    "its thread never ends, so the guard of real sockets stays installed": (
-        "testing/test_threads.py::test_thread_that_catches_everything_does_not_block_a_crash",
-    ),
     "it pins the order of two concurrent events, which depends on the protocol's random draws": (
         "testing/test_history.py::test_timeline_shows_an_overlap_and_its_cause",
     ),

@@ -74,7 +74,8 @@ def started(function, *args, **options):
 @pytest.fixture(autouse=True)
 def _nothing_is_left_behind():
     def state():
-        return time.sleep, sleep, threading.Lock, queue.SimpleQueue, threading.Thread.join, socket.socket.recv
+        methods = threading.Thread.start, threading.Thread.join, socket.socket.bind, socket.socket.recv
+        return time.sleep, sleep, threading.Lock, queue.SimpleQueue, *methods
 
     before, threads = state(), set(threading.enumerate())
     yield

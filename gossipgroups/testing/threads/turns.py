@@ -73,6 +73,8 @@ class _Here(threading.local):
 here = _Here()
 clock_offset: ContextVar[Callable[[], float] | None] = ContextVar("gossipgroups.testing.offset", default=None)
 """In a program, a function that returns how far its host's wall clock is ahead."""
+parked: set[threading.Thread] = set()
+"""Killed threads that refused to end, and are blocked for ever."""
 
 
 @contextmanager
@@ -377,6 +379,7 @@ class VirtualThread:
         """Raise `Killed`, or block forever if the thread keeps catching it."""
         self._killed_waits += 1
         if self._killed_waits > MAX_KILLED_WAITS:
+            parked.add(self.real)
             self._simulation.turn_ended.put(None)
             while True:
                 self.turn.get()
