@@ -16,7 +16,7 @@ from starlette.responses import PlainTextResponse
 
 from examples.calling import orders
 from examples.calling.recipe import Clients, Server
-from gossipgroups import get_coordinator
+from gossipgroups import GossipError, get_coordinator
 from gossipgroups.testing import BadLines, Busy, Crash, Partition, Schedule, Start, Stop, Wait
 from tests.support.process import run
 
@@ -159,6 +159,16 @@ def test_servers_leave_and_return_however_they_end(end):
         return before, await coordinator.get_members("g")
 
     assert in_one_process(main, Stop("client")) == ({"client", "hosted"}, set())
+
+
+def test_call_names_the_error_that_ended_the_views():
+    async def main(coordinator, server):
+        async with Clients(coordinator, None, connect, ()) as clients:
+            with pytest.raises(LookupError, match=r"cannot follow the group: .*None") as raised:
+                await clients.call(lambda member: member.client.get("/"))
+        return raised.value.__cause__
+
+    assert isinstance(in_one_process(main), GossipError)
 
 
 def test_server_serves_while_its_seeds_are_down():
