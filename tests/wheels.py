@@ -13,6 +13,7 @@ import subprocess
 import sys
 import tempfile
 from pathlib import Path
+from urllib.parse import quote
 
 ROOT = Path(__file__).parent.parent
 VERSIONS = ("3.11", "3.12", "3.13", "3.14")
@@ -55,8 +56,8 @@ def install(python: str, package: Path, environment: Path) -> Path:
     return commands
 
 
-def follow_readme(python: str, wheel: Path, folder: Path) -> None:
-    """Run the README's three uses as written, with only the wheel and the example script of the checkout."""
+def follow_readme(python: str, url: str, folder: Path) -> None:
+    """Run the README's three uses as written, with the package at `url` and the checkout's example script."""
     readme = (ROOT / "README.md").read_text("utf-8")
     (folder / "examples").mkdir(parents=True)
     shutil.copy(ROOT / "examples/property_test.py", folder / "examples")
@@ -71,9 +72,8 @@ def follow_readme(python: str, wheel: Path, folder: Path) -> None:
         "grep 'alice joined' worker.log"
     )
     for script in (embedded, simulation, property_test):
-        run(
-            "sh", "-exc", script.replace("install '.", f"install --quiet '{wheel}"), cwd=folder, PYTHONPATH=""
-        )
+        commands = re.sub(r"install '\.(.*?)'", rf"install --quiet 'gossipgroups\1 @ {url}'", script)
+        run("sh", "-exc", commands, cwd=folder, PYTHONPATH="")
     assert (folder / "run.html").is_file()
 
 
@@ -118,7 +118,8 @@ def main(versions: list[str]) -> None:
             "pure",
             cwd=test_root,
         )
-        follow_readme(sys.executable, pure, scratch / "readme")
+        follow_readme(sys.executable, pure.as_uri(), scratch / "readme")
+        follow_readme(sys.executable, f"git+file://localhost{quote(str(ROOT))}", scratch / "git")
         run(install(sys.executable, source, scratch / "source") / "gossipgroups", "demo", cwd=test_root)
         print(
             *sorted(f"{path.stat().st_size:>10,} bytes  {path.name}" for path in wheels.iterdir()), sep="\n"
