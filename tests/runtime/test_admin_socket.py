@@ -398,6 +398,18 @@ async def test_coordinators_in_one_process_share_socket() -> None:
         ends[-1].set()
 
 
+async def test_stalled_clients_take_few_threads(monkeypatch):
+    served, release, limit = [], threading.Event(), admin_server.MAX_CONCURRENT_REQUESTS
+    async with open_coordinator("one", seeds=(), isolation="task"):
+        path, limiter = (await only_node()).path, admin_server._server.get()._limiter
+        monkeypatch.setattr(admin_server, "_serve_client", lambda *_: served.append(release.wait(LIMIT)))
+        for _ in range(2 * limit):
+            await (await trio.open_unix_socket(path)).aclose()
+        await eventually(lambda: limiter.statistics().tasks_waiting == limit, "the other clients to wait")
+        release.set()
+        await eventually(lambda: served == [True] * 2 * limit, "all clients to be served")
+
+
 async def test_status_age_advances_on_lone_node() -> None:
     async with open_coordinator("one", seeds=()):
         target = await only_node()

@@ -147,13 +147,14 @@ def test_digest_includes_tombstones_while_a_legacy_node_is_live() -> None:
     assert compared(state.replica) == set(living)
 
 
-def test_oldest_dead_nodes_expire_when_their_limit_is_exceeded() -> None:
+@pytest.mark.parametrize("excess", [10, 2 * tombstones.MAX_EVICTIONS_PER_TURN])
+def test_oldest_dead_nodes_expire_when_their_limit_is_exceeded(excess) -> None:
     state = State(an_id(0), 100.0)
     state.merge(a_node(0), 0.0)
-    dead = [a_node(index, 0, Status.DEAD) for index in range(1, tombstones.MAX_DEAD_NODES + 11)]
+    dead = [a_node(index, 0, Status.DEAD) for index in range(1, tombstones.MAX_DEAD_NODES + excess + 1)]
     for register in dead:
         state.merge(register, 0.0)
-    assert state.tombstones.expired(1.0) == dead[:10]
+    assert state.tombstones.expired(1.0) == dead[: min(excess, tombstones.MAX_EVICTIONS_PER_TURN)]
 
 
 @pytest.mark.long
