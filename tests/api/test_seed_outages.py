@@ -172,12 +172,16 @@ async def test_blocking_start_returns_after_a_second(autojump_clock):
         assert notes == ["returned", "ready"]
 
 
-@pytest.mark.parametrize("members", [1, 5, 40])
-async def test_unfinished_download_is_not_reported_as_a_missing_seed(autojump_clock, caplog, members):
+@pytest.mark.parametrize(
+    ("members", "size", "mtu"), [(1, 500, 500), (5, 500, 500), (40, 500, 500), (10, 100, 1000), (50, 20, 576)]
+)
+async def test_unfinished_download_is_not_reported_as_a_missing_seed(
+    autojump_clock, caplog, members, size, mtu
+):
     async with open_site() as site, gg.open_coordinator("seed", bind="seed:7946", seeds=()) as seed:
         for number in range(members):
-            await seed.join_group("large", bytes(500), member_id=f"member-{number}", create=True)
-        site.network.line = site.network.line.but(mtu=500)
+            await seed.join_group("large", bytes(size), member_id=f"member-{number}", create=True)
+        site.network.line = site.network.line.but(mtu=mtu)
         site.start_worker("a")
         with pytest.raises(gg.SeedsUnreachable, match="large datagrams"):
             async with gg.open_coordinator("b", bind="b:7946", seeds=["seed"], join_timeout=6):

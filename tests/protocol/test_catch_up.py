@@ -16,7 +16,7 @@ from gossipgroups.protocol.remote_reader import Observer
 from gossipgroups.protocol.seed_wait import JOINING_SEED_RETRIES, SeedWait
 from gossipgroups.protocol.wire.messages import Hashes, Interval
 from tests.protocol.test_remote_reader import a_seal, a_seed, observe
-from tests.support.nodes import Wire, a_peer, an_id, replica_of
+from tests.support.nodes import Wire, a_node, a_peer, an_id, replica_of
 
 
 def join(groups, repair_datagrams):
@@ -79,7 +79,7 @@ def test_node_waits_for_a_joining_seed_that_still_sends_registers():
 
 @pytest.mark.parametrize("do_registers_arrive", [False, True])
 def test_round_that_lists_overdue_registers_is_served_only_if_some_arrive(do_registers_arrive):
-    download, seed = CatchUp(replica_of([]), StartPhase(), Config.lan().repair_datagrams), an_id(1)
+    download, seed = CatchUp(replica_of([a_node(1)]), StartPhase(), Config.lan().repair_datagrams), an_id(1)
     for _ in range(ROUNDS_IN_FLIGHT + 2):
         download.on_reply(seed, Hashes([Interval(0, 2**64 - 1, pack_hashes([7]))]))
         if do_registers_arrive:
