@@ -67,14 +67,17 @@ async def test_convergence_times_are_recorded(autojump_clock: MockClock) -> None
 
 async def test_node_that_delays_convergence_is_named(autojump_clock: MockClock, caplog) -> None:
     async with open_coordinators(1, HOSTS) as cluster:
-        config = gg.Config.lan().but(convergence_deadline=0.25)
+        # Several polls must precede the deadline, because only random ones bypass a slow root of the tree.
+        config = gg.Config.lan().but(
+            convergence_deadline=1, probe_period=6, probe_timeout=3, probe_timeout_min=3
+        )
         alpha, *_ = [await join(cluster, host, config=config) for host in HOSTS]
         assert await alpha.join_group("workers", create=True)
         assert alpha.stats()["convergence"]["awaited"] == {}
-        cluster.network.egress["gamma"] = Line(latency=Constant(0.3))
+        cluster.network.egress["gamma"] = Line(latency=Constant(1.2))
         for number in range(12):
             assert not await alpha.update_capabilities("workers", number)
-            await trio.sleep(1)
+            await trio.sleep(3)
         assert next(iter(alpha.stats()["convergence"]["awaited"])) == "gamma"
     warnings = [one for one in caplog.records if "converged" in one.message and one.coordinator == "alpha"]
     assert [(one.levelname, one.count, one.nodes) for one in warnings] == [
