@@ -407,7 +407,8 @@ class EventReporter:
         if group is None or group.epoch not in (record.epoch, self._epochs.get(record.group)):
             return "deleted"
         stored = self._replica.records.get(record.group, {}).get(record.member)
-        if stored is not None and stored.capabilities is None:
+        # Another node's leave may be a predecessor's, which a suspect has not yet been able to supersede.
+        if stored is not None and stored.capabilities is None and stored.node_id == record.node_id:
             return "left"
         if record.node_id == self._me and self._memberships.is_contested(record.group, record.member):
             return "replaced"

@@ -149,7 +149,11 @@ def left_stay_gone(history: History) -> Iterator[Violation]:
                 left[tuple(shown[event.member].value)] = event
             elif event.value:
                 shown[event.member] = event
-                if (leave := left.get(tuple(event.value))) is not None:
+                if (leave := left.get(tuple(event.value))) is None:
+                    continue
+                # Until 0.7.0, a predecessor's leave was attributed to the member of a suspect.
+                writer = history.by_id[event.value[0]]
+                if not process.is_old or process.trusted(writer, leave.time - SLACK, leave.time):
                     yield Violation(f"{event.member} is back with its old value", leave, event)
 
 

@@ -154,6 +154,14 @@ def test_member_that_is_not_restored_leaves_with_the_next_report(converged: bool
     assert not snapshot.next(reporter.state, 0).view("g")
 
 
+@pytest.mark.parametrize("status", [Status.SUSPECT, Status.DEAD])
+@pytest.mark.parametrize(("writer", "reason"), [(9, "failed"), (1, "left")])
+def test_leave_of_a_predecessor_is_not_attributed_to_an_unreachable_member(status, writer, reason):
+    """The member returns if its node does, which never happens after "left"."""
+    reporter = displaced(a_record("g", "a", writer, clock=5, capabilities=None), a_node(1, 0, status))
+    assert reporter.report("g") == [MemberLeftGroup("g", True, "a", reason)]
+
+
 def test_displaced_member_disappears_with_its_node() -> None:
     reporter = displaced(OLD_LEAVE)
     reporter.merge(a_node(1, 0, Status.DEAD))
