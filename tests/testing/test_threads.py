@@ -43,6 +43,7 @@ from gossipgroups.testing import (
     Wait,
     history_of,
 )
+from gossipgroups.testing.inheritance import inheritance
 from gossipgroups.testing.rpc import call, call_blocking
 from gossipgroups.testing.threads import python_internals, stand_ins, turns, watchdog
 from tests.cli.test_commands import run_code
@@ -74,11 +75,12 @@ def started(function, *args, **options):
 @pytest.fixture(autouse=True)
 def _nothing_is_left_behind():
     def state():
-        methods = threading.Thread.start, threading.Thread.join, socket.socket.bind, socket.socket.recv
-        return time.sleep, sleep, threading.Lock, queue.SimpleQueue, *methods
+        return time.sleep, sleep, threading.Lock, queue.SimpleQueue, threading.Thread.join, socket.socket.recv
 
-    before, threads = state(), set(threading.enumerate())
+    before, threads, users = state(), set(threading.enumerate()), inheritance.users.copy()
     yield
+    # An earlier test's thread can end meanwhile and remove these wrappers, so compare their users.
+    assert inheritance.users <= users
     assert state() == before
     assert [thread for thread in set(threading.enumerate()) - threads if thread.name != "stubborn"] == []
 
