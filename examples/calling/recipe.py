@@ -203,8 +203,8 @@ class Clients(Generic[C]):
                     if usable:
                         return min(usable, key=rank)
                     await self._changed.wait()
-        has_ended = self._following.done() and not self._following.cancelled()
-        if cause := has_ended and self._following.exception():
+        following = self._following
+        if following.done() and not following.cancelled() and (cause := following.exception()):
             raise LookupError(f"cannot follow the group: {cause}") from cause
         raise LookupError("no suitable member is reachable")
 
