@@ -133,6 +133,13 @@ class Process:
             start <= line.time <= until for line in doubts
         )
 
+    def doubted(self, other: Process, start: float, end: float) -> bool:
+        """Return whether a reading or an event in an interval shows another process as not alive."""
+        events = self._node_events.get(other.node, Lines([]))["event"]
+        doubts = [line for line in events if line.type in ("NodeSuspected", "NodeFailed")]
+        doubts += [read for read in self.reads if other.node not in read.alive]
+        return any(max(start, self.met(other)) <= line.time <= end for line in doubts)
+
     def met(self, other: Process) -> float:
         """Return when it first learnt of another process's node."""
         return self._node_events.get(other.node, Lines([])).first("event")

@@ -414,12 +414,11 @@ def test_short_history_holds(tmp_path):
 
 
 @pytest.mark.parametrize("is_old", [False, True])
-@pytest.mark.parametrize("is_suspected", [False, True])
-def test_only_an_old_release_may_report_that_a_suspect_left(is_old, is_suspected):
+@pytest.mark.parametrize("event", ["NodeJoined", "NodeSuspected"])
+def test_only_an_old_release_may_report_that_a_suspect_left(is_old, event):
     def edit(script):
         next(line for line in script.lines if line.kind == "start" and line.name == "b").is_old = is_old
-        if is_suspected:
-            script.event(7.9, "b", "NodeSuspected", group=None, member=None, node="a")
+        script.event(7.9, "b", event, group=None, member=None, node="a")
 
     verdict = judge(BREACHES["left_stay_gone"], edit)
-    assert (verdict.outcome is Outcome.HOLDS) == (is_old and is_suspected)
+    assert (verdict.outcome is Outcome.HOLDS) == (is_old and event == "NodeSuspected")

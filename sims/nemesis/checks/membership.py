@@ -153,7 +153,7 @@ def left_stay_gone(history: History) -> Iterator[Violation]:
                     continue
                 # Until 0.7.0, a predecessor's leave was attributed to the member of a suspect.
                 writer = history.by_id[event.value[0]]
-                if not process.is_old or process.trusted(writer, leave.time - SLACK, leave.time):
+                if not (process.is_old and process.doubted(writer, leave.time - SLACK, leave.time)):
                     yield Violation(f"{event.member} is back with its old value", leave, event)
 
 
