@@ -134,6 +134,19 @@ def test_play_warns_if_no_cluster_forms():
         Schedule(("a", "b")).play(program, always=lambda running: True, within=5)
 
 
+@pytest.mark.parametrize("is_exported", [False, True])
+def test_play_names_the_variable_that_has_seeds_for_real_hosts(monkeypatch, is_exported):
+    monkeypatch.setenv("GOSSIPGROUPS_SEEDS", "seed-1" if is_exported else "")
+
+    async def program(host):
+        async with gg.get_coordinator(None if is_exported else "gossip://seed-1", host) as coordinator:
+            await coordinator.wait_stopped()
+
+    with pytest.warns(RuntimeWarning, match="no cluster formed") as caught:
+        Schedule(("a", "b")).play(program, always=lambda running: True, within=5)
+    assert ("GOSSIPGROUPS_SEEDS too, so unset it" in str(caught[0].message)) == is_exported
+
+
 def test_objects_show_their_state(coordinator):
     with (
         coordinator.events("g") as events,
