@@ -2,6 +2,7 @@
 
 from contextlib import asynccontextmanager
 from functools import partial
+from itertools import count
 from statistics import median
 
 import pytest
@@ -73,6 +74,36 @@ async def test_start_gets_past_two_near_seeds_whose_large_datagrams_are_lost(aut
         hosts.network.egress.update(a=Line(mtu=500), b=Line(mtu=500), c=Line(latency=Constant(0.01)))
         edge = await hosts.start("edge", seeds=CORE)
         assert len(edge.get_members("g")) == 150
+
+
+@pytest.mark.parametrize("lost_at", [0.55, 0.85])
+async def test_busy_seed_does_not_postpone_the_retry_of_a_lost_request(lost_at, autojump_clock):
+    """The new node keeps asking for the groups that it is told to acknowledge, and gets a repair for each."""
+
+    async def churn(seed):
+        for number in count():
+            await seed.join_group(group := f"{seed.member_id}-{number}", create=True, wait=False)
+            await trio.sleep(0.03)
+            await seed.leave_group(group, wait=False)
+            await seed.delete_group(group, wait=False)
+            await trio.sleep(0.07)
+
+    async def lose_a_request():
+        await trio.sleep(lost_at)
+        hosts.network.egress["edge"] = Line(loss=1)
+        await trio.sleep(0.1)
+        connect(hosts, 0.3)
+
+    async with data_centre(30, 100) as (hosts, seeds), trio.open_nursery() as nursery:
+        connect(hosts, 0.3)
+        for seed in seeds:
+            nursery.start_soon(churn, seed)
+        await trio.sleep(1)
+        nursery.start_soon(lose_a_request)
+        with trio.fail_after(5):
+            edge = await hosts.start("edge", seeds=["a"])
+        assert len(edge.get_members("g")) == 30
+        nursery.cancel_scope.cancel()
 
 
 @pytest.mark.parametrize("kbit", [48, 96])  # at the lower rate, not even the first ack arrives in time
