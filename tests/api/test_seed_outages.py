@@ -191,6 +191,26 @@ async def test_unfinished_download_is_not_reported_as_a_missing_seed(
     assert "still waiting for a seed" not in caplog.text
 
 
+@pytest.mark.parametrize("members", [10, 20, 40])
+async def test_updates_are_no_progress_on_a_path_that_drops_their_group(autojump_clock, members):
+    async def update():
+        for number in range(1000):
+            await seed.update_capabilities("large", number, member_id="member-0", wait=False)
+            await trio.sleep(0.2)
+
+    async with open_site() as site, gg.open_coordinator("seed", bind="seed:7946", seeds=()) as seed:
+        for number in range(members):
+            await seed.join_group("large", bytes(100), member_id=f"member-{number}", create=True)
+        await trio.sleep(10)
+        site.network.line = site.network.line.but(mtu=1000)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(update)
+            with pytest.raises(gg.SeedsUnreachable):
+                async with gg.open_coordinator("b", bind="b:7946", seeds=["seed"]):
+                    pass
+            nursery.cancel_scope.cancel()
+
+
 async def test_start_ends_once_it_has_the_state_even_if_the_digests_never_match(autojump_clock, monkeypatch):
     """A flood of changes keeps the join itself from completing."""
     monkeypatch.setattr(Node, "joined", False)
