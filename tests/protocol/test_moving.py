@@ -58,7 +58,7 @@ def test_suspect_has_time_to_validate_new_address(count: int) -> None:
     for phase in range(20):
         wire = a_cluster(count)
         wire.run(phase * 0.05)
-        move(wire, wire.nodes[-1], unnoticed=1.4)
+        move(wire, wire.nodes[-1], unnoticed=1.39)  # just within the silence that a node survives
         assert wire.run_until(wire.agree, 5)
         assert failures(wire) == 0
 

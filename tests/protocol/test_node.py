@@ -600,7 +600,7 @@ def test_reverted_view_change_clears_its_deadline() -> None:
 
 
 def test_paused_process_suspects_no_peers() -> None:
-    wire = _cluster(5)
+    wire = _cluster(5, config=LAN.but(silent_timeout=1.2))  # which allows for a pause of 1.8 s
     stopped = wire.nodes[2]
     wire.pause(stopped)
     wire.run(1.7)

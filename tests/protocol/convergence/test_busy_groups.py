@@ -143,6 +143,7 @@ def test_operation_completes_if_its_group_is_removed_while_it_awaits_the_epoch()
     simulation, near = cluster.simulation, cluster.near
     cluster.stream(Create)
     simulation.advance(1.0)
+    assert simulation.advance_until(lambda: near.node._convergence.is_separated, 10)
     key = near, simulation.submit(near, Create("new"))
     assert simulation.advance_until(lambda: epoch_scope("new") in near.node._operations._by_scope, 1.0, 0.001)
     near.node._updater.forget(near.node.state.replica.groups["new"])

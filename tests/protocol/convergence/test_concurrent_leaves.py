@@ -117,6 +117,8 @@ async def test_leave_timeout_warns_only_if_no_other_node_is_leaving(leavers, war
 def test_leaving_nodes_keep_retrying_while_they_can_reach_only_each_other(seed, size):
     wire = Wire(size, seed=seed, config=Config.lan())
     wire.run(2)
+    while wire.now - wire.sent[-1][0] < 0.01:  # a lost probe makes a suspect, for which no leave waits
+        wire.run(0.01)
     stayers, leavers = wire.nodes[:-2], wire.nodes[-2:]
     wire.cut = lambda source, target: (source in leavers) != (target in leavers)
     for node in leavers:
