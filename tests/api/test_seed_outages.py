@@ -192,7 +192,7 @@ async def test_unfinished_download_is_not_reported_as_a_missing_seed(
 
 
 @pytest.mark.parametrize("members", [10, 20, 40])
-async def test_updates_are_no_progress_on_a_path_that_drops_their_group(autojump_clock, members):
+async def test_start_fails_if_updates_arrive_but_large_datagrams_do_not(autojump_clock, members):
     async def update():
         for number in range(1000):
             await seed.update_capabilities("large", number, member_id="member-0", wait=False)

@@ -78,7 +78,7 @@ async def test_start_gets_past_two_near_seeds_whose_large_datagrams_are_lost(aut
 
 @pytest.mark.parametrize("lost_at", [0.55, 0.85])
 async def test_busy_seed_does_not_postpone_the_retry_of_a_lost_request(lost_at, autojump_clock):
-    """The new node keeps asking for the groups that it is told to acknowledge, and gets a repair for each."""
+    """Each `AckRequest` for an unknown group causes a `Want`, which the seed answers with a short repair."""
 
     async def churn(seed):
         for number in count():
