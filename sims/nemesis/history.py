@@ -227,6 +227,10 @@ class History:
             for own in self.lines.grouped("number", "fault", "detail", "healed").values()
         ]
 
+    def predates_0_8(self, process: Process) -> bool:
+        """Return whether a process ran a release before 0.8.0, whose known faults the checks excuse."""
+        return process.is_old and self.settings.version < 5
+
     @classmethod
     def load(cls, folder: Path) -> History:
         """Read a saved history. Raises `IncompleteHistory`."""

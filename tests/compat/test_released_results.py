@@ -14,12 +14,14 @@ from sims.scorecard.scores import load_scores
 from tests.support.releases import SINCE_0_6, Release
 
 
-@pytest.mark.parametrize(("version", "seconds"), [("0.6.0", 31), ("0.7.0", 29)])
-def test_saved_history_keeps_its_verdict(version, seconds, tmp_path):
+@pytest.mark.parametrize(
+    ("version", "faults", "seconds"), [("0.6.0", 5, 31), ("0.7.0", 5, 29), ("0.8.0", 7, 33)]
+)
+def test_saved_history_keeps_its_verdict(version, faults, seconds, tmp_path):
     with tarfile.open(Path(__file__).with_name(f"history-{version}.tar.xz")) as archive:
         for journal in archive:
             (tmp_path / journal.name).write_bytes(archive.extractfile(journal).read())
-    assert str(Verdict(History.load(tmp_path))) == f"holds (5 faults, {seconds} s)"
+    assert str(Verdict(History.load(tmp_path))) == f"holds ({faults} faults, {seconds} s)"
 
 
 @pytest.mark.parametrize("commit", SINCE_0_6)

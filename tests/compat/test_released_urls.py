@@ -101,8 +101,9 @@ def test_released_forms_of_seeds_are_accepted(seed):
         ("GOSSIPGROUPS_BIND", ":7946", "wrong!"),
         ("GOSSIPGROUPS_CLUSTER", "blue", "x" * 256),
         ("GOSSIPGROUPS_KEYS", "env:CLUSTER_KEY", "wrong!"),
+        ("GOSSIPGROUPS_ADVERTISE", "192.0.2.1:7946", "wrong!"),
     ],
-    ids=["seeds", "bind", "cluster", "keys"],
+    ids=["seeds", "bind", "cluster", "keys", "advertise"],
 )
 def test_released_variables_are_read(variable, valid, invalid, monkeypatch):
     monkeypatch.setenv(variable, valid)

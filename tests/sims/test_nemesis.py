@@ -413,12 +413,13 @@ def test_short_history_holds(tmp_path):
     assert verdict.history.lines["block"]
 
 
-@pytest.mark.parametrize("is_old", [False, True])
+@pytest.mark.parametrize(("is_old", "version"), [(False, 4), (True, 4), (True, 5)])
 @pytest.mark.parametrize("event", ["NodeJoined", "NodeSuspected"])
-def test_only_an_old_release_may_report_that_a_suspect_left(is_old, event):
+def test_only_an_old_release_may_report_that_a_suspect_left(is_old, version, event):
     def edit(script):
+        script.lines[0].settings.update(version=version)
         next(line for line in script.lines if line.kind == "start" and line.name == "b").is_old = is_old
         script.event(7.9, "b", event, group=None, member=None, node="a")
 
     verdict = judge(BREACHES["left_stay_gone"], edit)
-    assert (verdict.outcome is Outcome.HOLDS) == (is_old and event == "NodeSuspected")
+    assert (verdict.outcome is Outcome.HOLDS) == (is_old and version == 4 and event == "NodeSuspected")

@@ -129,9 +129,8 @@ def own_member(history: History) -> Iterator[Violation]:
             ):
                 yield Violation(f"a valid {operation.action} raises {operation.outcome}", *operation.lines)
         for event in process.lines["callback"]:
-            if event.reason == "replaced" or (
-                event.reason == "unknown" and not process.is_old
-            ):  # until 0.7.0
+            lacks_reason = event.reason == "unknown" and not history.predates_0_8(process)
+            if event.reason == "replaced" or lacks_reason:
                 yield Violation(f"{event.member} leaves with the reason {event.reason!r}", event)
         for block in process.lines["block"]:
             is_evicted = (block.group, block.reason) == (TEMPORARY, "removed")
@@ -153,7 +152,8 @@ def left_stay_gone(history: History) -> Iterator[Violation]:
                     continue
                 # Until 0.7.0, a predecessor's leave was attributed to the member of a suspect.
                 writer = history.by_id[event.value[0]]
-                if not (process.is_old and process.doubted(writer, leave.time - SLACK, leave.time)):
+                was_suspect = process.doubted(writer, leave.time - SLACK, leave.time)
+                if not (was_suspect and history.predates_0_8(process)):
                     yield Violation(f"{event.member} is back with its old value", leave, event)
 
 
@@ -215,7 +215,7 @@ def _number_read(read: Line, write: Operation, writer: Process) -> int | None:
 
 def _may_show_rival(history: History, read: Line, reader: Process, writer: Process, write: Operation) -> bool:
     """Return whether a peer's reading shows a rival for the id, whose probe after a merge is pending."""
-    if reader is writer and not reader.is_old:  # until 0.7.0
+    if reader is writer and not history.predates_0_8(reader):
         return False
     rival = history.by_id.get(read.groups.get(write.group, {}).get(write.member, [None])[0])
     if rival is None or rival is writer:
