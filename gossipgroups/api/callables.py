@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import sys
 from collections.abc import Callable, Coroutine
 from typing import Any, TypeGuard
 
@@ -43,7 +44,16 @@ def warn_of_wrong_parameters(callback: Callable[..., object]) -> None:
 
 def is_unstarted(result: object) -> bool:
     """Return whether a result may do nothing until it is awaited, unlike a task or a `Request`."""
-    return inspect.isawaitable(result) and not hasattr(result, "done")
+    return inspect.isawaitable(result) and not hasattr(result, "done") and not _is_anyio_task(result)
+
+
+def _is_anyio_task(result: object) -> bool:
+    """Return whether a result is a task handle of anyio 4.14 or later, which has no method `done`.
+
+    Its method `cancel` proves nothing: an awaitable that has one but starts lazily would silently never run.
+    """
+    handle_class = getattr(sys.modules.get("anyio"), "TaskHandle", None)
+    return isinstance(handle_class, type) and isinstance(result, handle_class)
 
 
 def needs_event_loop(result: object) -> TypeGuard[Coroutine[Any, Any, Any]]:

@@ -6,6 +6,7 @@ import threading
 from collections.abc import Coroutine
 from contextvars import ContextVar
 
+import anyio
 import pytest
 
 import gossipgroups as gg
@@ -362,7 +363,28 @@ class Query:
         return self._coroutine.__await__()
 
 
-@pytest.mark.parametrize("wrap", [WrappedCoroutine, Query])
+class CancellableQuery(Query):
+    def cancel(self):
+        self._coroutine.close()
+
+
+@on(EventLoop)
+async def test_task_that_a_callback_starts_is_not_awaited(host):
+    async def follow(event):
+        followed.append(event.member_id)
+        await anyio.sleep_forever()
+
+    (a,) = await host.start("a")
+    followed = []
+    async with anyio.create_task_group() as tasks:
+        a.watch_group("g", lambda event: tasks.start_soon(follow, event))
+        for member in "xyz":
+            await a.join_group("g", member_id=member, create=True)
+        await host.until(lambda: sorted(followed) == list("xyz"))
+        tasks.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize("wrap", [WrappedCoroutine, Query, CancellableQuery])
 @on(EventLoop)
 async def test_callback_handler_and_job_may_return_any_awaitable(host, wrap):
     async def note(value):

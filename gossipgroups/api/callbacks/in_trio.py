@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import inspect
 from functools import partial
 
 import trio
@@ -21,7 +20,7 @@ async def serve_in_trio(dispatcher: Dispatcher, nursery: trio.Nursery, cleanup_t
     trio cannot abandon a task, so a callback that outlasts `cleanup_timeout` is reported, and still awaited.
     """
     token = trio.lowlevel.current_trio_token()
-    queues = AwaitQueues(dispatcher, nursery.start_soon, trio.sleep, inspect.isawaitable, is_exception)
+    queues = AwaitQueues(dispatcher, nursery.start_soon, trio.sleep, is_exception)
     try:
         while True:
             ready = trio.Event()
