@@ -16,7 +16,10 @@ _installed: list[tuple[Patches, Any, str, object, object]] = []
 
 
 class Patches:
-    """Installed while they have a user. `wrappers` has a decorator for each owner and attribute name."""
+    """Installed while they have a user.
+
+    `wrappers` has a decorator for each owner and attribute name. One that returns its argument is skipped.
+    """
 
     def __init__(self, wrappers: Mapping[tuple[Any, str], Callable[[Any], object]]) -> None:
         self._wrappers = wrappers
@@ -27,9 +30,13 @@ class Patches:
         with _lock:
             if not self.users:
                 for (owner, name), wrap in self._wrappers.items():
-                    if name not in vars(owner) and (owner.__base__, name) in self._wrappers:
+                    base = getattr(owner, "__base__", None)
+                    if name not in vars(owner) and (base, name) in self._wrappers:
                         continue  # it inherits the wrapper
-                    wrapper = wrap(getattr(owner, name))
+                    current = getattr(owner, name)
+                    wrapper = wrap(current)
+                    if wrapper is current:
+                        continue
                     _installed.append((self, owner, name, vars(owner).get(name), wrapper))
                     setattr(owner, name, wrapper)
             self.users.add(user)

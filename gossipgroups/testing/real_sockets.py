@@ -7,6 +7,7 @@ pass without having tested anything, so the reports bypass the program.
 from __future__ import annotations
 
 import errno
+import inspect
 import os
 import re
 import socket
@@ -14,13 +15,17 @@ import sys
 import warnings
 from collections.abc import Callable
 from functools import cache, partial, wraps
+from types import MethodDescriptorType
 from typing import Any, NoReturn
 
 from gossipgroups.testing.hosts import ANY, LOOPBACK, Hosts
 from gossipgroups.testing.patches import Patches
-from gossipgroups.testing.threads.python_internals import GETADDRINFO
+from gossipgroups.testing.threads.python_internals import GETADDRINFO, current_frame
 from gossipgroups.testing.threads.turns import NotSimulated, clock_offset, here
 from gossipgroups.transport.network import current_network
+
+_AUDIT_EVENTS = frozenset(("socket.bind", "socket.connect", "socket.sendmsg", "socket.sendto"))
+"""Their arguments are the socket and the address. `connect_ex` counts as `connect`."""
 
 
 def current_hosts() -> Hosts | None:
@@ -63,20 +68,51 @@ def _check(action: str, targets: list[str]) -> None:
         warn(f"{problem}, which faults do not affect; pass sockets=True, mock it, or filter this warning")
 
 
+def _check_method(name: str, sock: socket.socket, args: tuple[Any, ...]) -> None:
+    """Check a call of a real socket's method. Its last argument may be an address."""
+    if sock.family not in (socket.AF_INET, socket.AF_INET6):
+        kind = getattr(sock.family, "name", "a socket")
+    else:
+        kind = "UDP" if sock.type == socket.SOCK_DGRAM else "TCP"
+    hosts = [os.fsdecode(address[0]) for address in args[-1:] if _is_address(address)]
+    if name == "sendmsg" and not hosts:
+        return  # its connection was checked
+    if name == "bind" and kind != "UDP":
+        return  # libraries bind TCP sockets to detect IPv6
+    if sock.family == socket.AF_INET6:
+        kind = f"IPv6 {kind}"
+    _check(f"{kind} {name}({', '.join(hosts)})", hosts)
+
+
 def _wrap_method(real: Callable[..., Any]) -> Any:
+    if type(real) is not MethodDescriptorType:  # a mock with a spec would pass `isinstance`
+        # A test's mock must be called unchecked, but it looks like a wrapper that calls the built-in method.
+        _audit_replaced_methods()
+        return real
+
     @wraps(real)
     def checked(self: socket.socket, /, *args: Any) -> Any:
-        kind = "UDP" if self.type == socket.SOCK_DGRAM else "TCP"
-        if self.family not in (socket.AF_INET, socket.AF_INET6):
-            kind = getattr(self.family, "name", "a socket")
-        hosts = [os.fsdecode(address[0]) for address in args[-1:] if _is_address(address)]
-        # A connection was checked before any `sendmsg`, and libraries bind TCP sockets to detect IPv6.
-        if {"sendmsg": hosts, "bind": kind == "UDP"}.get(real.__name__, True):
-            version = "IPv6 " * (self.family == socket.AF_INET6)
-            _check(f"{version}{kind} {real.__name__}({', '.join(hosts)})", hosts)
+        _check_method(real.__name__, self, args)
         return real(self, *args)
 
     return checked
+
+
+@cache
+def _audit_replaced_methods() -> None:
+    """Check the calls that reach the built-in methods through their replacements.
+
+    An audit hook cannot be removed, and slows the whole process, so it is added only when it is needed.
+    """
+
+    def audit(event: str, args: tuple[Any, ...]) -> None:
+        if event in _AUDIT_EVENTS:
+            caller = current_frame().f_back
+            is_checked = caller is not None and caller.f_globals is globals()
+            if not is_checked:
+                _check_method(event.removeprefix("socket."), args[0], args[1:])
+
+    sys.addaudithook(audit)
 
 
 def _is_address(value: object) -> bool:
@@ -125,6 +161,10 @@ GUARDS: dict[tuple[Any, str], Callable[[Any], object]] = {
 
 
 def _wrap_grpc(real: Callable[..., Any], name: str) -> Any:
+    defining_module = getattr(inspect.unwrap(real), "__globals__", {}).get("__name__", "")
+    if defining_module.partition(".")[0] != "grpc":
+        return real  # a test's mock
+
     @wraps(real)
     def checked(*args: Any, **kwargs: Any) -> Any:
         target = "" if name == "server" else str(args[0] if args else kwargs.get("target"))

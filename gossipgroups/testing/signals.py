@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import inspect
 import os
 import signal
 from collections.abc import Callable
 from functools import partial, wraps
+from types import BuiltinFunctionType
 from typing import Any
 
 import trio
@@ -18,6 +20,8 @@ from gossipgroups.testing.threads.turns import here
 from gossipgroups.transport.network import current_network
 
 SIMULATED = (signal.SIGINT, signal.SIGTERM)
+_set_real_handler = getattr(*SET_SIGNAL)
+_raise_real_signal = signal.raise_signal
 
 
 def _process() -> Process | None:
@@ -54,30 +58,57 @@ def _latest_handler(number: int) -> Any:
     return next(filter(is_custom_handler, handlers), None)
 
 
-def _wrap_send(real: Callable[..., None], *, takes_pid: bool) -> Any:
-    @wraps(real)
+def _deliver(number: int, function_name: str) -> bool:
+    """Deliver a signal that the process sends to itself. Return whether a program has taken it."""
+    if (process := _process()) is not None:
+        return process.raise_signal(number)
+    if has_simulated_sockets():
+        refuse(f"a thread of an async program cannot call {function_name}; mock it in the test")
+    if (handler := _latest_handler(number)) is None:
+        return False
+    handler(number, current_frame())
+    return True
+
+
+def _sends_signal(replacement: Callable[..., object], args: tuple[int, ...]) -> bool:
+    """Call a test's replacement for a function, and return whether it has sent the real signal.
+
+    A mock sends none. A spy does, which would end the test's process if the signal were not intercepted.
+    """
+    received = []
+    try:
+        previous = _set_real_handler(args[-1], lambda number, frame: received.append(number))
+    except ValueError:  # only the main thread can set a handler
+        replacement(*args)
+        return False
+    try:
+        replacement(*args)
+    finally:
+        _set_real_handler(args[-1], previous)  # this runs a pending handler first
+    return bool(received)
+
+
+def _wrap_send(real: Callable[..., None], name: str) -> Any:
+    is_replaced = type(inspect.unwrap(real)) is not BuiltinFunctionType
+
     def send(*args: int) -> None:
-        is_own = not takes_pid or args[:1] == (os.getpid(),)
+        is_own = name == "raise_signal" or args[:1] == (os.getpid(),)
         if not (is_own and args and args[-1] in SIMULATED) or here.thread is not None:
             real(*args)
-        elif (process := _process()) is not None:
-            if not process.raise_signal(args[-1]):
-                real(*args)
-        elif has_simulated_sockets():
-            refuse(f"a thread of an async program cannot call {real.__name__}; mock it in the test")
-        elif (handler := _latest_handler(args[-1])) is not None:
-            handler(args[-1], current_frame())
-        else:
+        elif is_replaced:
+            if _sends_signal(real, args) and not _deliver(args[-1], name):
+                _raise_real_signal(args[-1])
+        elif not _deliver(args[-1], name):
             real(*args)
 
-    return send
+    return send if is_replaced else wraps(real)(send)
 
 
 own_signals = Patches(
     {
         SET_SIGNAL: _wrap_set,
         GET_SIGNAL: _wrap_get,
-        (signal, "raise_signal"): partial(_wrap_send, takes_pid=False),
-        (os, "kill"): partial(_wrap_send, takes_pid=True),
+        (signal, "raise_signal"): partial(_wrap_send, name="raise_signal"),
+        (os, "kill"): partial(_wrap_send, name="kill"),
     }
 )

@@ -35,6 +35,9 @@ SKIPPED = {
         "api/test_seed_outages.py::test_unfinished_download_is_not_reported_as_a_missing_seed",
         "jobs/api/test_job_options.py::test_run_from_before_a_pause_is_cancelled_and_logged",
     ),
+    "its stand-in for grpcio is a mock, which the guards now call": (
+        "testing/test_verdicts.py::test_blocking_program_that_retries_with_grpcio_warns",
+    ),
     "it expects queued events to be dropped, which was a bug": (
         "conformance/test_slow_callbacks.py::test_cancelled_callback_that_drops_queued_events_is_reported",
     ),

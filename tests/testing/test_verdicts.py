@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import logging
+import os
 import signal
 import socket
 import sys
@@ -11,6 +12,7 @@ import time
 import traceback
 import types
 import warnings
+from unittest import mock
 
 import pytest
 import trio
@@ -24,6 +26,16 @@ HOSTS = ("alpha", "beta")
 
 async def idle(host):
     await asyncio.Event().wait()
+
+
+@pytest.fixture
+def grpc(monkeypatch):
+    """A stand-in for grpcio, whose functions belong to that module and must not be reached."""
+    module = types.ModuleType("grpc")
+    function = types.FunctionType((lambda *args: 1 / 0).__code__, vars(module))
+    module.insecure_channel = module.secure_channel = module.server = function
+    monkeypatch.setitem(sys.modules, "grpc", module)
+    return module
 
 
 def report_of(schedule, program, **options):
@@ -117,11 +129,60 @@ async def test_signal_from_the_test_reaches_its_program(autojump_clock):
     assert received == [signal.SIGTERM]
 
 
-def test_blocking_program_that_retries_with_grpcio_warns(monkeypatch):
-    grpc = types.ModuleType("grpc")
-    grpc.insecure_channel = grpc.secure_channel = grpc.server = pytest.fail
-    monkeypatch.setitem(sys.modules, "grpc", grpc)
+@pytest.mark.parametrize("autospec", [None, True])
+@pytest.mark.parametrize(
+    ("target", "call"),
+    [
+        ("socket.socket.connect", lambda sock: sock.connect(("beta", 80))),
+        ("socket.socket.sendto", lambda sock: sock.sendto(b"", ("beta", 80))),
+        ("os.kill", lambda sock: os.kill(os.getpid(), signal.SIGTERM)),
+        ("signal.raise_signal", lambda sock: signal.raise_signal(signal.SIGTERM)),
+        ("grpc.insecure_channel", lambda sock: sys.modules["grpc"].insecure_channel("beta:50051")),
+    ],
+)
+def test_mock_of_a_guarded_function_is_called(target, call, autospec, grpc):
+    async def program(host):
+        with socket.socket() as sock:
+            call(sock)
+        await asyncio.sleep(0.5)
+        survivors.append(host)
+        await idle(host)
 
+    survivors = []
+    with mock.patch(target, autospec=autospec) as mocked:
+        Schedule(HOSTS).play(program, backend="asyncio", within=1)
+    assert mocked.call_count == 2
+    assert sorted(survivors) == list(HOSTS)
+
+
+def test_signal_that_a_spy_passes_on_reaches_only_its_program():
+    async def program(host):
+        signal.signal(signal.SIGTERM, lambda *_: received.append(host))
+        os.kill(os.getpid(), signal.SIGTERM)
+        await idle(host)
+
+    received = []
+    with mock.patch("os.kill", wraps=os.kill) as spy:
+        Schedule(HOSTS).play(program, backend="asyncio", within=1)
+    assert spy.call_count == 2
+    assert sorted(received) == list(HOSTS)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs a second loopback address")
+async def test_connect_that_another_library_has_wrapped_is_still_guarded(monkeypatch, autojump_clock):
+    async def program():
+        with pytest.raises(OSError, match="cannot reach the simulated host"):
+            socket.create_connection(listener.getsockname())
+
+    connect = socket.socket.connect
+    monkeypatch.setattr(socket.socket, "connect", lambda sock, address: connect(sock, address))  # noqa: PLW0108
+    with socket.create_server(("127.0.0.77", 0)) as listener, SimulatedNetwork(hosts=["client"]) as network:
+        network.name("server", "127.0.0.77")
+        with pytest.warns(RuntimeWarning, match="sockets=True"):
+            await network.run("client", program)
+
+
+def test_blocking_program_that_retries_with_grpcio_warns(grpc):
     def worker(host):
         with contextlib.suppress(Exception):
             grpc.insecure_channel("dns:///beta:50051")
