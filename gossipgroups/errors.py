@@ -7,6 +7,7 @@ an incoming datagram can cause, and the node handles it internally.
 from __future__ import annotations
 
 import re
+import sys
 from collections.abc import Callable
 from enum import Enum
 from functools import wraps
@@ -105,11 +106,14 @@ def hides_variables(function: Callable[P, T]) -> Callable[P, T]:
 
     @wraps(function)
     def call(*args: P.args, **kwargs: P.kwargs) -> T:
+        callers_error = sys.exception()
         try:
             return function(*args, **kwargs)
         except GossipError as error:
             del args, kwargs
-            error.__context__ = error.__cause__ = None
+            # Errors that arose inside the function have its frames too.
+            error.__cause__, error.__context__ = None, callers_error
+            error.__suppress_context__ = False
             raise error.with_traceback(None)  # noqa: B904 - it is the same error
 
     return call

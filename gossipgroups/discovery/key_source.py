@@ -205,7 +205,8 @@ def _copy_access_list(source: Path, descriptor: int) -> None:
     try:
         wanted, inherited = os.listxattr(source), os.listxattr(descriptor)
     except OSError as error:
-        if error.errno == errno.ENOTSUP:
+        # File systems without extended attributes differ in their errors. `shutil` tolerates the same.
+        if error.errno in (errno.ENOTSUP, errno.ENODATA, errno.EINVAL):
             return
         raise
     for name in ("system.posix_acl_access", "system.nfs4_acl"):

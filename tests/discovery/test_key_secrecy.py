@@ -68,6 +68,31 @@ def test_write_keeps_the_access_list(tmp_path, owner):
     assert kept == (acl if owner == "file" else None)
 
 
+@pytest.mark.skipif(not hasattr(os, "listxattr"), reason="needs Linux")
+@pytest.mark.parametrize("name", ["ENOTSUP", "ENODATA", "EINVAL"])
+def test_write_works_without_extended_attributes(tmp_path, name, monkeypatch):
+    def refuse(path):
+        raise OSError(getattr(errno, name), name)
+
+    (file := gg.KeyFile(tmp_path / "keys")).write(RING)
+    monkeypatch.setattr(os, "listxattr", refuse)
+    file.write(RING.use(NEW.id))
+    assert file.read() == RING.use(NEW.id)
+
+
+def test_error_keeps_the_exception_that_the_caller_is_handling(tmp_path):
+    def read_with_fallback():
+        try:
+            raise LookupError("no secret store")
+        except LookupError:
+            gg.KeyFile(tmp_path / "keys").read()
+
+    (tmp_path / "keys").write_text("not a key")
+    with pytest.raises(gg.InvalidValue) as failure:
+        read_with_fallback()
+    assert "LookupError: no secret store" in "".join(traceback.format_exception(failure.value))
+
+
 async def open_with(keys):
     async with gg.open_coordinator("a", keys=keys()):
         pass
