@@ -191,8 +191,9 @@ def _show_keys(connection: Connection, selector: str | None, as_json: bool) -> N
     print_rows(rows, as_json, columns, cells, numbers=columns[1:3])
     for row in () if as_json else rows:
         if row["lacked_by"] and not row["used_by"]:
-            waited_for = name_list(tuple(names[node_id] for node_id in row["lacked_by"]))
-            print(f"If key {row['key_id']} is new, no node switches to it while {waited_for} lack(s) it.")
+            # The nodes advertise the same ids whether the key is half added or half removed.
+            holders = name_list(tuple(names[node_id] for node_id in row["accepted_by"]))
+            print(f"Only {holders} accept(s) the unused key {row['key_id']}. Finish adding or removing it.")
         if 0 < len(row["used_by"]) < len(live):
             users = name_list(tuple(names[node_id] for node_id in row["used_by"]))
             print(f"Do not remove key {row['key_id']} while {users} use(s) it.")
