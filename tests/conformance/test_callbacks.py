@@ -374,10 +374,13 @@ async def test_task_that_a_callback_starts_is_not_awaited(host):
         followed.append(event.member_id)
         await anyio.sleep_forever()
 
+    def start_task(event):
+        return tasks.start_soon(follow, event) if isinstance(event, gg.MemberJoinedGroup) else None
+
     (a,) = await host.start("a")
     followed = []
     async with anyio.create_task_group() as tasks:
-        a.watch_group("g", lambda event: tasks.start_soon(follow, event))
+        a.watch_group("g", start_task)
         for member in "xyz":
             await a.join_group("g", member_id=member, create=True)
         await host.until(lambda: sorted(followed) == list("xyz"))
