@@ -158,6 +158,37 @@ async def test_congested_member_stays_and_its_loss_is_still_found(way, calm, det
         assert len(leaves) == evictions + 1
 
 
+@asynccontextmanager
+async def edge_and_its_leaves():
+    async with data_centre() as (hosts, seeds):
+        leaves = []
+        seeds[0].watch_leave_group("g", leaves.append)
+        connect(hosts, 0.08)
+        await (await hosts.start("edge", seeds=CORE)).join_group("g", create=True)
+        await trio.sleep(5)
+        yield hosts, leaves
+
+
+async def test_short_outage_does_not_delay_the_detection_of_a_later_loss(autojump_clock):
+    async with edge_and_its_leaves() as (hosts, leaves):
+        hosts.network.partition({"edge"})
+        await trio.sleep(3.5)
+        hosts.network.heal()
+        await trio.sleep(10)
+        before = len(leaves)
+        hosts.kill("edge", silent=True)
+        await trio.sleep(4)  # with a slow peer, the suspicion alone would last for that long
+        assert len(leaves) == before + 1
+
+
+async def test_delay_that_grows_gradually_evicts_nobody(autojump_clock):
+    async with edge_and_its_leaves() as (hosts, leaves):
+        for step in range(20):
+            hosts.network.egress["edge"] = Line(latency=Constant(min(2.0, 0.4 + step / 4)))
+            await trio.sleep(0.5)
+        assert leaves == []
+
+
 @pytest.mark.long
 async def test_node_that_keeps_flapping_is_named(autojump_clock, caplog):
     async with congested("egress", 6, 60) as (hosts, _):
