@@ -41,6 +41,8 @@ class _Loss(NamedTuple):
 
     record: MembershipRegister
     version: int
+    was_voluntary: bool
+    """Whether the member had evidently left that node, whatever happens to the node afterwards."""
 
 
 class EventReporter:
@@ -116,9 +118,25 @@ class EventReporter:
 
     def _note_loss(self, old: MembershipRegister, new: MembershipRegister | None) -> None:
         lost, shown = self._lost.setdefault(old.group, {}), self._shown.get(old.group, {})
-        lost.setdefault(old.member, {})[old.node_id] = _Loss(old, self._state.version)
+        lost.setdefault(old.member, {})[old.node_id] = _Loss(old, self._state.version, self._has_left(old))
         if old.member in shown and (new is None or self._has_restarted(old, new)):
             shown[old.member] = old  # a watch may have begun after the earlier holders had gone
+
+    def _has_left(self, record: MembershipRegister) -> bool:
+        """Return whether a record that has just vanished was given up by its own node."""
+        stored = self._replica.records.get(record.group, {}).get(record.member)
+        if stored is None:
+            return False
+        if stored.node_id == record.node_id:
+            return stored.capabilities is None
+        if not self._is_alive(stored.node_id):
+            return False  # a predecessor's record has displaced it
+        # Later writes may have overtaken the leave. No node takes an id from another that responds.
+        return stored.capabilities is None or self._is_alive(record.node_id)
+
+    def _is_alive(self, node_id: NodeId) -> bool:
+        node = self._replica.nodes.get(node_id)
+        return node is not None and node.status is Status.ALIVE
 
     @property
     def pending(self) -> Collection[Scope]:
@@ -407,9 +425,11 @@ class EventReporter:
         if group is None or group.epoch not in (record.epoch, self._epochs.get(record.group)):
             return "deleted"
         stored = self._replica.records.get(record.group, {}).get(record.member)
-        # Another node's leave may be a predecessor's, which a suspect has not yet been able to supersede.
-        if stored is not None and stored.capabilities is None and stored.node_id == record.node_id:
-            return "left"
+        if stored is not None and stored.capabilities is None:
+            # Another node's leave may be a predecessor's, which a suspect has not yet been able to supersede.
+            loss = self._lost.get(record.group, {}).get(record.member, {}).get(record.node_id)
+            if stored.node_id == record.node_id or (loss is not None and loss.was_voluntary):
+                return "left"
         if record.node_id == self._me and self._memberships.is_contested(record.group, record.member):
             return "replaced"
         # Another node took over the id. If the previous owner is responsive, it must have left first.

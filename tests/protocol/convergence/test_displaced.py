@@ -162,6 +162,26 @@ def test_leave_of_a_predecessor_is_not_attributed_to_an_unreachable_member(statu
     assert reporter.report("g") == [MemberLeftGroup("g", True, "a", reason)]
 
 
+@pytest.mark.parametrize("first_turn", [1, 2, 3, 4])
+def test_member_that_left_before_its_node_crashed_has_left(first_turn):
+    """It leaves, and then joins and leaves on another node. The first turn brings this many of the writes."""
+    writes = [
+        a_record("g", "a", 1, clock=5, capabilities=None),
+        a_record("g", "a", 2, clock=6),
+        a_record("g", "a", 2, clock=7, capabilities=None),
+        a_node(1, 0, Status.DEAD),
+    ]
+    reporter = displaced(*writes[:first_turn])
+    reporter.merge(*writes[first_turn:])
+    assert reporter.report("g") == [MemberLeftGroup("g", True, "a", "left")]
+
+
+def test_member_whose_node_crashed_has_failed_although_its_successor_left():
+    reporter = displaced(a_node(1, 0, Status.DEAD))
+    reporter.merge(a_record("g", "a", 2, clock=7, capabilities=None))
+    assert reporter.report("g") == [MemberLeftGroup("g", True, "a", "failed")]
+
+
 def test_displaced_member_disappears_with_its_node() -> None:
     reporter = displaced(OLD_LEAVE)
     reporter.merge(a_node(1, 0, Status.DEAD))
