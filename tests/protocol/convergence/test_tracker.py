@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from collections import Counter
+from math import inf
 
 import pytest
 from hypothesis import given, settings
@@ -953,3 +954,15 @@ def test_group_that_waited_for_the_root_is_checked_again_when_it_converges() -> 
     assert node.close_converged(lambda scope: True) == node.close_implied(lambda scope: False) == []
     assert _complete(cluster, ROOT) == [ROOT]
     assert node.close_converged() == ["g"]
+
+
+@pytest.mark.parametrize("is_downloading", [True, False])
+def test_view_stays_initial_until_the_download_ends(is_downloading) -> None:
+    cluster = Cluster(3)
+    node = cluster.nodes[0]
+    cluster.live[0].add(an_id(9))
+    node.live_changed((), cluster.now)
+    node.update("g", 4, cluster.now)
+    node.started_at = inf if is_downloading else cluster.now
+    node.update("g", 5, cluster.now + 0.001)
+    assert node["g"].is_initial == is_downloading
