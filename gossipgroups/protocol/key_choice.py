@@ -1,11 +1,16 @@
 """Chooses the key to encrypt with, so that a rotation step that reaches hosts late cuts none of them off.
 
-A node uses the first key of its ring that all live peers accept. If there is none, it keeps its current key
-while the ring has it. The accepted keys are always exactly the ring's, so no peer can delay a revocation.
+A node uses the first key of its ring that all live peers accept. If there is none, some host must be cut off.
+The node then uses its first key, so that only the hosts that are behind are lost. The accepted keys are
+always exactly the ring's, so no peer can delay a revocation.
 
 A starting node knows nothing about its seeds' keys, and a peer that was declared dead may lack the current
 one. `Contacts` therefore repeats pings to them under the other keys, and a peer that replies counts as live
 for long enough to join. So does a peer that keeps contacting a node that is alone, such as a restarted seed.
+
+A process that starts with only the first key could not read a node that still delays its switch. A peer that
+is not live and sends under the first key is therefore answered under it. Once that peer has joined, its
+register shows what it accepts.
 """
 
 from __future__ import annotations
@@ -37,9 +42,17 @@ class KeyChoice:
         self._strangers: dict[NodeId, float] = {}
         """When each was first heard."""
         self._current = ""
+        self.first_key_users: dict[NodeId, None] = {}
+        """The peers that are answered under the first key although this node uses another, oldest first."""
+
+    @property
+    def delays_switch(self) -> bool:
+        """Whether this node encrypts with another key than its first."""
+        return self.preferred is not None and self._current != self.preferred.ids[0]
 
     def prefer(self, ring: KeyRing | None) -> None:
         """Replace the configured ring."""
+        self.first_key_users.clear()
         self.preferred, self.waits_for, self.is_outdated = ring, (), False
 
     def node_changed(self, old: NodeRegister | None, new: NodeRegister, now: float) -> None:
@@ -60,6 +73,17 @@ class KeyChoice:
         if self.preferred is not None and (is_starting or is_returning):
             self._contacted[sender] = key_id, now + CONTACT_SECONDS
             self.is_outdated = True
+
+    def on_datagram(self, sender: NodeId, key_id: str) -> None:
+        """Note the key of any datagram, while the ring has several."""
+        self.first_key_users.pop(sender, None)
+        if self.preferred is None or not self.delays_switch or key_id != self.preferred.ids[0]:
+            return
+        if sender in self._state.live:
+            return  # it accepts the current key, or this node would not use that
+        self.first_key_users[sender] = None
+        if len(self.first_key_users) > MAX_STRANGERS:
+            del self.first_key_users[next(iter(self.first_key_users))]
 
     def on_stranger(self, sender: NodeId, key_id: str, now: float) -> None:
         """Note the key of a datagram that arrived while this node was alone."""
@@ -86,12 +110,20 @@ class KeyChoice:
         shared = [
             key_id for key_id in ring.ids if all(advertised[key_id] in ids for ids in accepted.values())
         ]
-        replied = [key_id for key_id in shared if any(key_id == used for used, _ in self._contacted.values())]
-        # While `plain` is accepted, anyone can register a peer without keys, which must not end encryption.
-        usable = [key_id for key_id in shared if key_id != PLAIN.id or key_id in (current, ring.ids[0])]
-        chosen = self._current = next(
-            iter(replied or usable), current if current in ring.ids else ring.ids[0]
-        )
+        chosen = self._current = self._select(shared, first=ring.ids[0], current=current)
         lacking = (peer.name for peer in peers if advertised[ring.ids[0]] not in accepted[peer.key_ids])
         self.waits_for = () if chosen == ring.ids[0] else tuple(sorted(lacking))
         return ring.use(chosen)
+
+    def _select(self, shared: list[str], *, first: str, current: str) -> str:
+        """Return the id of the key to use. `shared` are those that all live peers accept, in order."""
+        replied_with = {key_id for key_id, _ in self._contacted.values()}
+        for key_id in shared:
+            if key_id in replied_with:
+                return key_id  # a peer that is about to join may have no other
+        for key_id in shared:
+            # While `plain` is accepted, anyone can register a peer without keys to end encryption.
+            if key_id != PLAIN.id or key_id in (current, first):
+                return key_id
+        # Keeping the current key would cut off each host that completes the rotation, one after another.
+        return first

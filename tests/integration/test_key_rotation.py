@@ -112,6 +112,32 @@ async def test_all_switch_once_the_last_file_arrives_and_a_correct_rotation_warn
         assert (cluster.failures, caplog.text) == ([], "")
 
 
+async def test_removal_beside_a_stuck_host_loses_only_that_host(open_cluster, autojump_clock):
+    async with open_cluster("ab", "ab", "ab", "a") as cluster:
+        for host in HOSTS[:3]:
+            cluster.write(host, "ba")
+        await trio.sleep(3)
+        assert cluster.state(*HOSTS) == ({A}, {4})
+        cluster.write("one", "b")
+        await trio.sleep(20)
+        assert cluster.state(*HOSTS[:3]) == ({B}, {3})
+
+
+@pytest.mark.parametrize("seeds", [HOSTS, HOSTS[:1]], ids=["all are seeds", "sole seed"])
+async def test_seed_that_restarts_with_only_the_new_key_is_followed(open_cluster, autojump_clock, seeds):
+    async with open_cluster() as cluster:
+        for host, keys in zip(HOSTS, ("ab", "ab", "ab", "a"), strict=True):
+            await cluster.start(host, keys, seeds=seeds)
+        for host in HOSTS[1:3]:
+            cluster.write(host, "ba")
+        await trio.sleep(3)
+        cluster.network.crash("one")
+        await trio.sleep(3)
+        assert await cluster.start("one", "b", seeds=seeds) is None
+        await trio.sleep(20)
+        assert cluster.state(*HOSTS[:3]) == ({B}, {3})
+
+
 async def test_peer_that_was_cut_off_during_the_wait_returns(open_cluster, autojump_clock):
     async with open_cluster("ba", "ba", "ab") as cluster:
         cluster.write("three", "a")

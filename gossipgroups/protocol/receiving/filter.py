@@ -16,6 +16,9 @@ Cookies are stateless, so requests for them consume no memory.
 
 **Clones.** A clone of a running virtual machine has the original's node id and keys. Only the instance that
 receives traffic at the advertised address, which is the one in the node's register, is accepted.
+
+**Aliases.** Behind a published port or on a host with several addresses, a start takes two paths at once:
+through the seed's alias, and between the advertised addresses. Both sides tolerate both, briefly.
 """
 
 from __future__ import annotations
@@ -30,7 +33,7 @@ from gossipgroups.protocol.token_bucket import TokenBucket
 from gossipgroups.protocol.wire.codec import pack_section
 from gossipgroups.protocol.wire.cookies import Cookies
 from gossipgroups.protocol.wire.header import Header, Message
-from gossipgroups.protocol.wire.messages import Cookie, Ping, Proof, Rumours
+from gossipgroups.protocol.wire.messages import Buckets, Cookie, Ping, Proof, Rumours
 from gossipgroups.protocol.wire.outbox import Outbox
 from gossipgroups.protocol.wire.window import Window
 
@@ -42,6 +45,11 @@ COOKIE_RATE = 2000.0
 """Maximum cookies sent per second. A sender that receives none retries."""
 CHALLENGE_INTERVAL = 1.0
 """Minimum seconds between challenges to one sender, and between echoes of its cookies."""
+START_LINGER = 5.0
+"""Seconds for which a start's source address stays acceptable, because replies may still be queued there.
+
+If it stayed for longer, nobody would notice a node whose advertised address is wrong.
+"""
 
 
 class PingMatcher(Protocol):
@@ -55,6 +63,10 @@ class PingMatcher(Protocol):
         """Return the destination of the ping that a datagram replies to, or `None`."""
         ...
 
+    def is_from_seed(self, message: Message) -> bool:
+        """Return whether the sender has replied at a seed address, where this node is still meeting it."""
+        ...
+
     def ping_again(self, number: int, now: float) -> bytes:
         """Encode a retransmission of ping `number`."""
 
@@ -62,7 +74,7 @@ class PingMatcher(Protocol):
 class _Sender(Window):
     """A sender's replay window and known addresses."""
 
-    __slots__ = ("first_address", "other_address", "validated")
+    __slots__ = ("first_address", "other_address", "start_address", "start_ends", "validated")
 
     def __init__(self) -> None:
         super().__init__()
@@ -72,6 +84,13 @@ class _Sender(Window):
         """The source address if it differs from the advertised one, for example behind a NAT."""
         self.validated: Address | None = None
         """The address most recently validated by a cookie or a ping."""
+        self.start_address: Address | None = None
+        """The source address of its part in a start, which is tolerated until `start_ends`."""
+        self.start_ends = 0.0
+
+    def is_starting_at(self, source: Address, now: float) -> bool:
+        """Return whether a start has recently used this source address."""
+        return source == self.start_address and now < self.start_ends
 
 
 class DatagramFilter:
@@ -148,28 +167,24 @@ class DatagramFilter:
             self._demand_proof(message, source, size, now)
             raise BadPacket(UNPROVED)
         is_original = self._is_original(sender, message, source, registered, validated)
-        if not is_original and not self._has_moved(message, new_address, validated, size, now):
+        may_be_alias = source != registered and new_address is None
+        is_start = may_be_alias and self._belongs_to_start(message, sender, source, validated, now)
+        follows_start = may_be_alias and sender is not None and sender.is_starting_at(source, now)
+        is_tolerated = not is_original and (is_start or follows_start)
+        if not (is_original or is_tolerated or self._has_moved(message, new_address, validated, size, now)):
             if registered is None:
                 self._send_cookie(Peer(message.sender, source), message, size, now)
-            elif new_address is None and not self._return_cookie(message, registered, now):
-                self._challenge(message, registered, now)
-                if validated is not None and self._is_due(validated, now):
-                    # If the sender is the original and its clone has exited, it must refute this register.
-                    stored = self._replica.nodes[message.sender]
-                    self._outbox.add(validated, pack_section(Rumours([stored.packed])))
+            elif new_address is None:
+                self._reply_to_possible_clone(message, registered, validated, now)
             raise BadPacket(ELSEWHERE)
 
-        if sender is None:
-            sender = self._add(message.sender)
-            if self._has_dropped:
-                # The sender may have been evicted earlier, so lower numbers could be replays.
-                sender.begin_at(message.number)
-        if not sender.accept(message.number):
-            raise BadPacket(REPLAYED)
+        sender = self._record_number(sender, message)
+        if is_start:
+            sender.start_address, sender.start_ends = source, now + START_LINGER
         if registered is None:
             if sender.first_address is None or validated is not None:
                 sender.first_address = source
-        elif source not in (registered, new_address):
+        elif source not in (registered, new_address) and not is_tolerated:
             sender.other_address = source
         if validated is not None:
             self.set_validated(validated)
@@ -199,6 +214,17 @@ class DatagramFilter:
         self._unknown.pop(node_id, None)
         if self._drop(node_id):
             self._cookies.renew()
+
+    def _record_number(self, sender: _Sender | None, message: Message) -> _Sender:
+        """Record a sequence number or raise `BadPacket`. Return the sender, which may be new."""
+        if sender is None:
+            sender = self._add(message.sender)
+            if self._has_dropped:
+                # The sender may have been evicted earlier, so lower numbers could be replays.
+                sender.begin_at(message.number)
+        if not sender.accept(message.number):
+            raise BadPacket(REPLAYED)
+        return sender
 
     def _registered_address(self, node_id: NodeId) -> Address | None:
         register = self._replica.nodes.get(node_id)
@@ -243,6 +269,30 @@ class DatagramFilter:
         if validated is not None and validated.address == registered:
             return True
         return self._answers.pinged_at(message) == registered
+
+    def _belongs_to_start(
+        self, message: Message, sender: _Sender | None, source: Address, validated: Peer | None, now: float
+    ) -> bool:
+        """Return whether a datagram comes from a seed that this node meets, or from a node that joins it.
+
+        A node that requests the state with a valid cookie has only just drawn its id, so it has no clone.
+        """
+        if self._answers.is_from_seed(message):
+            return True
+        is_proved = validated is not None or (sender is not None and sender.is_starting_at(source, now))
+        return is_proved and _requests_state(message)
+
+    def _reply_to_possible_clone(
+        self, message: Message, registered: Address, validated: Peer | None, now: float
+    ) -> None:
+        """Give a registered sender at an unexpected source the means to prove that it is the original."""
+        if self._return_cookie(message, registered, now):
+            return
+        self._challenge(message, registered, now)
+        if validated is not None and self._is_due(validated, now):
+            # If the sender is the original and its clone has exited, it must refute this register.
+            stored = self._replica.nodes[message.sender]
+            self._outbox.add(validated, pack_section(Rumours([stored.packed])))
 
     def _accept_for_another(
         self, sender: _Sender | None, message: Message, source: Address, registered: Address | None
@@ -353,6 +403,12 @@ class DatagramFilter:
         if len(self._dropped_numbers) > MAX_UNKNOWN_SENDERS:
             del self._dropped_numbers[next(iter(self._dropped_numbers))]
         return True
+
+
+def _requests_state(message: Message) -> bool:
+    """Return whether a datagram is a joining node's request, as opposed to an ordinary repair."""
+    kinds = {type(section) for section in message.sections}
+    return Buckets in kinds and Proof in kinds
 
 
 def _ping_number(message: Message) -> int:

@@ -9,7 +9,7 @@ that reaches this limit is asked to validate its address.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 
 from gossipgroups.config import TARGET_DATAGRAM_BYTES
 from gossipgroups.protocol.ids import Address, NodeId, Peer
@@ -61,19 +61,25 @@ class Outbox:
         """Datagrams built by `add_sealed`."""
         self._over_limit: dict[Peer, None] = {}
         """Peers for which a reply was withheld."""
+        self._other_seal = seal
+        self._other_seal_users: Collection[NodeId] = ()
 
     def __contains__(self, peer: Peer) -> bool:
         return peer in self._parcels
 
     @property
     def _room(self) -> int:
-        """Bytes available for sections with the current seal."""
-        return ROOM + SEAL_BYTES - self._seal.overhead
+        """Bytes available for sections, whichever seal a datagram gets."""
+        return ROOM + SEAL_BYTES - max(self._seal.overhead, self._other_seal.overhead)
 
     @property
     def number(self) -> int:
         """The last sequence number used, or 0."""
         return self._number
+
+    def use_other_seal(self, seal: Seal, users: Collection[NodeId]) -> None:
+        """Seal the datagrams to these nodes differently from now on. The caller may change the collection."""
+        self._other_seal, self._other_seal_users = seal, users
 
     def add(self, peer: Peer, section: bytes) -> None:
         """Send a packed section to a peer this turn."""
@@ -171,11 +177,12 @@ class Outbox:
         for peer, packets in self._parcels.items():
             if peer in self._members:
                 packets[-1].sections += fill(packets[-1].room)
+            seal = self._other_seal if peer.node_id in self._other_seal_users else self._seal
             for packet in packets:
                 if packet.sections:
                     self._number += 1
                     header = pack_header(self._sender, peer.node_id, self._number)
-                    datagrams.append((self._seal.seal(header, pack_payload(packet.sections)), peer.address))
+                    datagrams.append((seal.seal(header, pack_payload(packet.sections)), peer.address))
         self._parcels.clear()
         self._members.clear()
         self._limits.clear()

@@ -142,7 +142,11 @@ class KeyedSeal:
 
     def with_other_keys(self) -> list[KeyedSeal]:
         """Return a seal for each key that is not the primary one."""
-        return [KeyedSeal(self._name, KeyRing([key]), self.entropy) for key in self.ring.keys[1:]]
+        return [self.with_key(key) for key in self.ring.keys[1:]]
+
+    def with_key(self, key: Key) -> KeyedSeal:
+        """Return a seal for the same cluster that has only this key."""
+        return KeyedSeal(self._name, KeyRing([key]), self.entropy)
 
     def seal(self, header: bytes, payload: bytes) -> bytes:
         """Build a datagram using the primary key."""

@@ -155,6 +155,9 @@ class Rig:
         at = self.ping_target or (None if register is None else register.address)
         return at if self.is_answer(message) else None
 
+    def is_from_seed(self, message: Message) -> bool:
+        return False
+
     def ping_again(self, number: int, now: float) -> bytes:
         return pack_section(Ping(number, 0, 0))
 

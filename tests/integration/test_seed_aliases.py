@@ -1,0 +1,64 @@
+"""A seed that is named by an address that it does not advertise, in virtual time."""
+
+from contextlib import asynccontextmanager
+
+import pytest
+import trio
+
+import gossipgroups as gg
+from sims.harness.coordinators import open_coordinators
+from sims.jobs.fleet.aliases import ALIAS_KINDS, Aliases
+
+KEYS = gg.KeyRing([gg.Key(b"a" * 32)])
+GROUPS = [str(number).ljust(250, "x") for number in range(480)]
+"""120 kB, which is several replies."""
+
+
+@asynccontextmanager
+async def aliased_seed(kind, **options):
+    """Yield hosts on which "seed" runs, and its alias."""
+    async with open_coordinators(1, ()) as hosts:
+        for number, name in enumerate(("seed", "worker", "next"), 1):
+            hosts.network.name(name, f"10.0.0.{number}")
+        hosts.network._udp.translation = aliases = Aliases(kind, 7946)
+        await hosts.start("seed", seeds=["seed"], **options)
+        yield hosts, aliases.make_alias("10.0.0.1")
+
+
+def drops(hosts):
+    return sum(process.coordinator.stats()["refused"].get("elsewhere", 0) for process in hosts.up.values())
+
+
+@pytest.mark.parametrize("keys", [None, KEYS], ids=["plain", "encrypted"])
+@pytest.mark.parametrize("kind", ALIAS_KINDS)
+async def test_start_through_an_alias_gets_a_large_state(kind, keys, autojump_clock):
+    async with aliased_seed(kind, keys=keys) as (hosts, alias):
+        async with trio.open_nursery() as nursery:
+            for group in GROUPS:
+                nursery.start_soon(hosts.up["seed"].coordinator.create_group, group)
+        began = trio.current_time()
+        worker = await hosts.start("worker", seeds=[alias], keys=keys)
+        assert trio.current_time() - began < gg.Config.lan().join_retry, "the start needed a retry"
+        assert len(worker.get_groups()) == len(GROUPS)
+        await trio.sleep(12)
+        assert drops(hosts) == 0
+
+
+@pytest.mark.parametrize("kind", ALIAS_KINDS)
+async def test_alias_of_a_live_seed_is_pinged_rarely_and_may_lead_to_a_new_one(kind, autojump_clock):
+    def count_ping(packet):
+        if packet.target.host == alias:
+            pings.append(packet)
+
+    async with aliased_seed(kind) as (hosts, alias):
+        worker, pings = await hosts.start("worker", seeds=[alias]), []
+        await trio.sleep(5)
+        hosts.network._udp.on_send = count_ping
+        await trio.sleep(30)
+        assert len(pings) <= 30 / (0.75 * gg.Config.lan().seed_interval)
+        assert drops(hosts) == 0
+
+        await hosts.start("next", seeds=["next"])
+        hosts.network._udp.translation._machines[alias] = "10.0.0.3"
+        await trio.sleep(10)
+        assert {node.name for node in worker.nodes()} == {"seed", "worker", "next"}
