@@ -4,7 +4,18 @@ from __future__ import annotations
 
 from gossipgroups import Majority
 from sims.jobs.fleet import measures as fleet_measures
-from sims.jobs.fleet.cases import Distribute, FleetCase, Leave, Outage, Replace, Restart, Return, Verify, Wait
+from sims.jobs.fleet.cases import (
+    Distribute,
+    FleetCase,
+    Leave,
+    Outage,
+    Replace,
+    Restart,
+    Return,
+    Unstick,
+    Verify,
+    Wait,
+)
 from sims.jobs.fleet.cluster import Fleet
 from sims.jobs.plain import measures as plain_measures
 from sims.jobs.plain.cases import Case, Fault, Work
@@ -16,7 +27,7 @@ from sims.jobs.share.cluster import ShareCluster
 
 __all__ = ["Case", "Fault", "Majority", "Work", "breaks", "check", "play"]
 __all__ += ["Distribute", "FleetCase", "Leave", "Outage", "Replace", "Restart", "Return", "Verify", "Wait"]
-__all__ += ["Drain", "Reweigh", "ShareCase"]
+__all__ += ["Drain", "Reweigh", "ShareCase", "Unstick"]
 
 
 def play(case: Case) -> tuple[Cluster, dict[str, Reading]]:

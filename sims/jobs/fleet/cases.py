@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import pairwise
 from random import Random
 from string import ascii_letters
 
 from gossipgroups import Config, Majority
 from gossipgroups.config import PRESETS
+from sims.jobs.fleet.aliases import ALIAS_KINDS
 from sims.jobs.plain.cases import Case, Replayable, Work
 
 SEEDS = "st"
@@ -29,8 +30,10 @@ FIXED_SEEDS = "ab"
 SCENARIOS = (
     *(f"{layout} {kind}" for kind in ("rollouts", *ABSENCES) for layout in LAYOUTS),
     "fixed restarts",
-    *(f"{layout} rotations" for layout in LAYOUTS),
+    *(f"{layout} {kind}" for kind in ("rotations", "stuck", "aliases") for layout in LAYOUTS),
 )
+MAX_DELIVERY = 24.0
+"""The longest time that a rotation step takes to reach a host, beside one that is stuck."""
 WORKERS = ascii_letters.replace(SEEDS, "")
 
 
@@ -91,7 +94,12 @@ class Outage(Replayable):
     end: str = "stop"
 
 
-Step = Replace | Restart | Leave | Return | Wait | Distribute | Verify | Outage
+@dataclass(frozen=True, repr=False)
+class Unstick(Replayable):
+    """The stuck slot finally gets the latest key file, and a new machine."""
+
+
+Step = Replace | Restart | Leave | Return | Wait | Distribute | Verify | Outage | Unstick
 
 
 @dataclass(frozen=True, repr=False)
@@ -105,6 +113,14 @@ class FleetCase(Case):
     probes_seeds: bool = True
     """Whether a rollout waits until a dedicated seed has started. It always waits for a worker."""
     forget_after: float = 86_400.0
+    stuck: str = ""
+    """The slot whose key file does not change until `Unstick`, as with a `subPath` mount."""
+    reloads_keys: bool = True
+    """If not, a process reads its keys once, as from `env:NAME`."""
+    alias: str = ""
+    """One of `ALIAS_KINDS`, if the seed names resolve to addresses that the seeds do not advertise."""
+    state_size: int = 0
+    """Bytes of empty groups that the cluster has before the first step."""
 
     @property
     def config(self) -> Config:
@@ -122,6 +138,10 @@ class FleetCase(Case):
     @property
     def has_keys(self) -> bool:
         return any(isinstance(step, Distribute) for step in self.steps)
+
+    @property
+    def may_start_with_outdated_keys(self) -> bool:
+        return self.has_keys and any(isinstance(step, Outage) for step in self.steps)
 
     @property
     def removes_key_early(self) -> bool:
@@ -148,7 +168,10 @@ def scenario_of(seed: int) -> str:
 
 
 def draw(seed: int, *, has_majority: bool = False) -> FleetCase:
-    """Draw one or two generations, which one machine may miss, a restart of the seeds, or a rotation."""
+    """Draw one or two generations, which one machine may miss, a restart of the seeds, or a rotation.
+
+    A rotation may pass a stuck host by, and a generation may start through aliases of its seeds.
+    """
     rng, (layout, kind) = Random(f"fleet {seed} {has_majority}"), scenario_of(seed).split()
     preset = rng.choice(["lan", "lan", "lan", "wan"])
     deadline = PRESETS[preset]().convergence_deadline
@@ -161,6 +184,20 @@ def draw(seed: int, *, has_majority: bool = False) -> FleetCase:
         restart = Restart(rng.choice([0.2, 0.3, 1.5, 4.0]), rng.choice(["stop", "crash"]))
         delay = Wait(round(rng.uniform(0, 5), 2))
         return FleetCase(hosts, (work,), preset=preset, seed=seed, layout=layout, steps=(delay, restart))
+
+    if kind == "stuck":
+        stuck, reloads_keys = rng.choice(hosts), rng.random() < 0.5
+        rotation = tuple(_draw_stuck_rotation(rng, slots, stuck, reloads_keys=reloads_keys))
+        case = FleetCase(hosts, (work,), preset=preset, seed=seed, layout=layout, steps=rotation)
+        return replace(case, stuck=stuck, reloads_keys=reloads_keys)
+
+    if kind == "aliases":
+        # Behind a proxy, a seed cannot recognise its own alias, so only dedicated seeds have one.
+        alias = rng.choice(list(ALIAS_KINDS)) if layout == "dedicated" else "address"
+        keys = [Distribute("a", (0.0,) * len(slots))] if rng.random() < 0.5 else []
+        replaced = (*keys, Replace(end=rng.choice(["stop", "crash"])))
+        case = FleetCase(hosts, (work,), preset=preset, seed=seed, layout=layout, steps=replaced)
+        return replace(case, alias=alias, state_size=rng.choice([60_000, 120_000, 200_000]))
 
     if kind == "rotations":
         rotation = tuple(_draw_rotation(rng, slots))
@@ -214,3 +251,16 @@ def _draw_rotation(rng: Random, slots: str) -> Iterator[Step]:
         if rng.random() < 0.6:
             yield Outage(rng.choice(slots), rng.choice([0, 0, 10, 25]), rng.choice(ENDS))
     yield Verify()
+
+
+def _draw_stuck_rotation(rng: Random, slots: str, stuck: str, *, reloads_keys: bool) -> Iterator[Step]:
+    """The operator lets each step reach every other host, but never notices the one that is stuck."""
+    for keys in ("ab", "ba", "b"):
+        if reloads_keys:
+            yield Distribute(keys, tuple(round(MAX_DELIVERY * rng.random(), 1) for _ in slots))
+            yield Wait(MAX_DELIVERY + 3)
+        else:
+            yield Distribute(keys, (0.0,) * len(slots))
+            yield Replace(slots.replace(stuck, ""))
+    yield Wait(30)
+    yield Unstick()

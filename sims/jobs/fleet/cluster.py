@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from contextlib import closing, nullcontext, suppress
 from dataclasses import dataclass, field
 from math import inf
+from pathlib import Path
 from random import Random
 from typing import Any
 
@@ -15,6 +16,7 @@ import gossipgroups as gg
 from gossipgroups.logs import error_hook, warning_hook
 from gossipgroups.testing import Line
 from sims.jobs.fleet import bounds, cases
+from sims.jobs.fleet.aliases import Aliases
 from sims.jobs.fleet.cases import FIXED_SEEDS, JOIN_TIMEOUT, SEEDS, FleetCase
 from sims.jobs.fleet.clock import MachineClock, is_on_machine
 from sims.jobs.fleet.key_files import KeyFiles
@@ -29,6 +31,8 @@ MAX_START = 3 * JOIN_TIMEOUT
 # Seconds until a pod has an address, then until its name resolves, and until its process has loaded.
 SANDBOX, PUBLICATION, IMPORTS = (0.5, 1.5), (0.3, 1.2), (0.6, 1.2)
 TEARDOWN, RESTART_BACKOFF, READINESS_PERIOD = 0.5, 10.0, 10.0
+SEED_PORT = 7946
+GROUP_NAME_BYTES = 250
 
 
 @dataclass(eq=False, kw_only=True)
@@ -42,6 +46,10 @@ class Pod(Member):
     ended: float = inf
     end: str = ""
     keeps_address: bool = False
+    is_stuck: bool = False
+    """Whether it has only the first key, whatever the others get."""
+    missing_groups: int = 0
+    """How many of the cluster's empty groups it lacked when its start returned."""
     is_ready: trio.Event = field(default_factory=trio.Event)
 
     def __repr__(self) -> str:
@@ -73,6 +81,9 @@ class Fleet(Cluster):
         """Those since the last rotation step began."""
         self._slots: dict[str, Pod] = {}
         self._files: KeyFiles | None = None
+        self._aliases = Aliases(case.alias, SEED_PORT)
+        self._stuck = case.stuck
+        self._empty_groups: set[str] = set()
         self._rng = Random(f"pods {case.seed}")
 
     async def _play(self) -> None:
@@ -83,14 +94,17 @@ class Fleet(Cluster):
         warning_hook.set(self.warnings.append)
         with (
             CachingNetwork(case.seed, case.line, case.dns_lag) as self._network,
-            closing(KeyFiles(case.slots)) if case.has_keys else nullcontext() as self._files,
+            closing(KeyFiles(case.slots, case.stuck)) if case.has_keys else nullcontext() as self._files,
         ):
+            if case.alias:
+                self._network.use_aliases(self._aliases)
             if self._suspended:
                 self._clock = MachineClock(self._network)
             async with trio.open_nursery() as self._nursery:
                 for slot in case.slots:
                     self._create(slot)
                 await self._settle_whole()
+                await self._create_empty_groups()
                 self.began = now()
                 for step in case.steps:
                     await self._take(step)
@@ -114,9 +128,8 @@ class Fleet(Cluster):
         return await self._settle(bounds.balance, watch=0)
 
     def _check_split(self) -> None:
-        pods = [
-            pod for pod in self.pods.values() if pod.started <= now() < pod.stopping and not pod.is_absent
-        ]
+        running = (pod for pod in self.pods.values() if pod.started <= now() < pod.stopping)
+        pods = [pod for pod in running if not (pod.is_absent or pod.is_stuck)]
         lacking = []
         for pod in pods:
             live = {node.name for node in pod.coordinator.nodes() if node.status.live}
@@ -136,14 +149,14 @@ class Fleet(Cluster):
         case, is_seed = self.case, self.case.name_of(pod.host) is not None
         is_on_machine.set(pod.host in self._suspended)
         options: dict[str, Any] = {
-            "bind": f"0.0.0.0:{7946 if is_seed else 0}",
-            "seeds": sorted(set(filter(None, map(case.name_of, case.slots)))),
+            "bind": f"0.0.0.0:{SEED_PORT if is_seed else 0}",
+            "seeds": self._seed_names(pod),
             "config": case.config,
             "join_timeout": JOIN_TIMEOUT,
-            "keys": self._files and self._files.path(pod.host),
         }
         while True:
             await self._delay(imports)
+            options["keys"] = self._keys_of(pod)
             began = now()
             with suppress(gg.SeedsUnreachable):
                 async with gg.open_coordinator(pod.name, **options) as pod.coordinator:
@@ -151,9 +164,31 @@ class Fleet(Cluster):
             self.failed_starts.append((Episode("start", pod.name, began, now()), pod))
             await trio.sleep(RESTART_BACKOFF)
 
+    def _seed_names(self, pod: Pod) -> list[str]:
+        names = sorted(set(filter(None, map(self.case.name_of, self.case.slots))))
+        # Behind a proxy, a seed would not recognise its own alias, and could not start the cluster.
+        is_direct = not self.case.alias or (self.case.alias == "proxy" and pod.host in SEEDS)
+        return names if is_direct else [f"alias-{name}" for name in names]
+
+    def _keys_of(self, pod: Pod) -> Path | gg.KeyRing | None:
+        if self._files is None:
+            return None
+        path = self._files.path(pod.host)
+        return path if self.case.reloads_keys else gg.KeyFile(path).read()
+
+    async def _create_empty_groups(self) -> None:
+        """Enlarge the state with something that outlives every generation."""
+        count = self.case.state_size // GROUP_NAME_BYTES
+        groups = [str(number).ljust(GROUP_NAME_BYTES, "x") for number in range(count)]
+        async with trio.open_nursery() as nursery:
+            for group in groups:
+                nursery.start_soon(self._slots[self.case.hosts[0]].coordinator.create_group, group)
+        self._empty_groups = set(groups)
+
     async def _serve(self, pod: Pod) -> None:
         async with pod.coordinator.events() as events, trio.open_nursery() as nursery:
             pod.started = now()
+            pod.missing_groups = len(self._empty_groups - set(pod.coordinator.get_groups()))
             self._check_split()
             self._notify()
             nursery.start_soon(self._work, pod)
@@ -186,13 +221,15 @@ class Fleet(Cluster):
     def _create(self, slot: str) -> Pod:
         number = next(self._numbers)
         pod = Pod(slot, f"{slot}{number}", born=now(), address=f"10.0.1.{number + 1}")
+        pod.is_stuck = slot == self._stuck
         self._slots[slot] = self.pods[pod.name] = pod
         self._nursery.start_soon(self._host, pod)
         return pod
 
     async def _host(self, pod: Pod) -> None:
         """Run a pod. Its name resolves even before it is ready, as with `publishNotReadyAddresses`."""
-        records = self._network.records[self.case.name_of(pod.host)]
+        name, alias = self.case.name_of(pod.host), self._aliases.make_alias(pod.address)
+        records, alias_records = self._network.records[name], self._network.records[f"alias-{name}"]
         if self.case.layout == "fixed":  # or a late lookup of the second seed would trigger a ping
             records.append(pod.address)
         await self._delay(SANDBOX)
@@ -201,6 +238,7 @@ class Fleet(Cluster):
                 nursery.start_soon(self._network.run, pod.address, self._supervise, pod)
                 await self._delay(PUBLICATION)
                 records.append(pod.address)
+                alias_records.append(alias)
                 pod.published = now()
                 if pod.host in SEEDS and not self.case.probes_seeds:
                     pod.is_ready.set()
@@ -210,6 +248,7 @@ class Fleet(Cluster):
             return
         await trio.sleep(TEARDOWN)
         records[:] = [address for address in records if address != pod.address]
+        alias_records[:] = [address for address in alias_records if address != alias]
         self._network.ingress[pod.address] = Line(loss=1.0)
         pod.exited.set()
 
@@ -244,6 +283,11 @@ class Fleet(Cluster):
                 await trio.sleep(seconds)
                 with trio.move_on_after(READINESS_PERIOD):  # it cannot start while its keys are outdated
                     await self._create(slot).is_ready.wait()
+            case cases.Unstick() if self._files:
+                slot, self._stuck = self._stuck, ""
+                await self._files.unstick()
+                await self._delete(self._slots[slot], "stop")
+                self._create(slot)
             case cases.Return():
                 self._return(next(pod for pod in self._slots.values() if pod.is_absent))
         self._check_split()

@@ -20,18 +20,41 @@ from sims.jobs.readings import Interval, Reading, longest, total, without
 
 def measure(fleet: Fleet) -> Iterator[Reading]:
     """Yield the readings of every measure."""
+    if fleet.case.stuck:
+        yield from _beside_stuck_host(fleet)
+        return
+    if fleet.case.alias:
+        yield from _starts_through_aliases(fleet)
     if fleet.case.removes_key_early:
         yield from (*_unreported_overlaps(fleet), *_balance(fleet))
         return
     for check in _ghosts, _splits, _false_leaves, _starts, _balance:
         yield from check(fleet)
-    if not fleet.case.has_keys:  # a machine with outdated keys must fail to start
+    if not fleet.case.may_start_with_outdated_keys:  # such a start must fail
         yield from _failed_starts(fleet)
     for shard in range(fleet.case.work.count):
         runs = fleet.runs_of(fleet.case.work, shard)
         yield from (*_overlaps(fleet, runs), *_idle(fleet, shard, runs))
         if fleet.case.work.majority:
             yield check_tokens(runs)
+
+
+def _beside_stuck_host(fleet: Fleet) -> Iterator[Reading]:
+    """The stuck host is lost, and runs its shards on. The others stay one cluster, and all start."""
+    for check in _splits, _false_leaves, _failed_starts, _balance:
+        yield from check(fleet)
+    for shard in range(fleet.case.work.count):
+        runs = fleet.runs_of(fleet.case.work, shard)
+        yield from _overlaps(fleet, [run for run in runs if not fleet.pods[run.member.name].is_stuck])
+
+
+def _starts_through_aliases(fleet: Fleet) -> Iterator[Reading]:
+    """Each start returns with the whole state, and no node takes another for a clone."""
+    started = [pod for pod in fleet.pods.values() if pod.started < inf]
+    partial = [pod for pod in started if pod.missing_groups]
+    yield Reading("partial starts", len(partial), 0, partial)
+    drops = {pod: pod.coordinator.stats()["refused"].get("elsewhere", 0) for pod in started}
+    yield Reading("elsewhere", sum(drops.values()), 0, drops)
 
 
 def _away(*pods: Member, kinds: Collection[str] = ("sleep", "suspend", "offline")) -> list[Interval]:
@@ -69,7 +92,7 @@ def _ghosts(fleet: Fleet) -> Iterator[Reading]:
 
 def _seeded(fleet: Fleet, began: float, ended: float) -> float:
     """Return the longest part of an interval in which one seed was present, running and published."""
-    seeds = [pod for pod in fleet.pods.values() if fleet.case.name_of(pod.host)]
+    seeds = [pod for pod in fleet.pods.values() if fleet.case.name_of(pod.host) and not pod.is_stuck]
     parts = (
         without(max(began, pod.published, pod.started), min(ended, pod.stopping), _away(pod)) for pod in seeds
     )
@@ -114,6 +137,8 @@ def _false_leaves(fleet: Fleet) -> Iterator[Reading]:
         elif isinstance(event, gg.NodeFailed | gg.NodeLeft):
             gone = fleet.pods[event.name]
         else:
+            continue
+        if pod.is_stuck or gone.is_stuck:
             continue
         if time < min(gone.stopping, fleet.ended) and not any(
             _has_been_absent(one, time) for one in (pod, gone)

@@ -10,6 +10,7 @@ import trio
 
 from gossipgroups.testing import Line, SimulatedNetwork
 from gossipgroups.testing.process import current_process
+from sims.jobs.fleet.aliases import Aliases
 from sims.jobs.fleet.clock import with_clock
 
 true_time = with_clock(trio.current_time, of_machine=False)
@@ -26,6 +27,9 @@ class CachingNetwork(SimulatedNetwork):
         """The address that reaches nothing."""
         self._caches: list[dict[str, tuple[float, Sequence[str]]]] = [{}, {}]
         self._lag, self._rng = lag, Random(f"dns {seed}")
+
+    def use_aliases(self, aliases: Aliases) -> None:
+        self._udp.translation = aliases
 
     def disconnect(self, address: str) -> None:
         self.offline = address
