@@ -169,11 +169,16 @@ async def edge_and_its_leaves():
         yield hosts, leaves
 
 
-async def test_short_outage_does_not_delay_the_detection_of_a_later_loss(autojump_clock):
+@pytest.mark.parametrize("fault", ["cut", "pause"])
+async def test_short_outage_does_not_delay_the_detection_of_a_later_loss(fault, autojump_clock):
     async with edge_and_its_leaves() as (hosts, leaves):
-        hosts.network.partition({"edge"})
+        if fault == "cut":
+            hosts.network.partition({"edge"})
+        else:
+            hosts.network.pause("edge")
         await trio.sleep(3.5)
         hosts.network.heal()
+        hosts.network.resume("edge")
         await trio.sleep(10)
         before = len(leaves)
         hosts.kill("edge", silent=True)
