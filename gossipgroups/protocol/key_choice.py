@@ -1,16 +1,16 @@
 """Chooses the key to encrypt with, so that a rotation step that reaches hosts late cuts none of them off.
 
 A node uses the first key of its ring that all live peers accept. If there is none, some host must be cut off.
-The node then uses its first key, so that only the hosts that are behind are lost. The accepted keys are
-always exactly the ring's, so no peer can delay a revocation.
+The node then uses its first key, so that only the hosts that are behind are lost, unless they are the
+majority. The accepted keys are always exactly the ring's, so no peer can delay a revocation.
 
 A starting node knows nothing about its seeds' keys, and a peer that was declared dead may lack the current
 one. `Contacts` therefore repeats pings to them under the other keys, and a peer that replies counts as live
 for long enough to join. So does a peer that keeps contacting a node that is alone, such as a restarted seed.
 
 A process that starts with only the first key could not read a node that still delays its switch. A peer that
-is not live and sends under the first key is therefore answered under it. Once that peer has joined, its
-register shows what it accepts.
+is not live and sends under the first key is therefore answered under it, if that peer and the nodes that
+accept the key would be a majority. Once the peer has joined, its register shows what it accepts.
 """
 
 from __future__ import annotations
@@ -42,6 +42,8 @@ class KeyChoice:
         self._strangers: dict[NodeId, float] = {}
         """When each was first heard."""
         self._current = ""
+        self._first_key_lead = 0
+        """How many more live nodes accept the first key than lack it."""
         self.first_key_users: dict[NodeId, None] = {}
         """The peers that are answered under the first key although this node uses another, oldest first."""
 
@@ -81,6 +83,10 @@ class KeyChoice:
             return
         if sender in self._state.live:
             return  # it accepts the current key, or this node would not use that
+        if key_id == PLAIN.id:
+            return  # anyone can send plaintext, which must not end encryption
+        if self._first_key_lead < 0:
+            return  # one failed start is better than a split of the running nodes
         self.first_key_users[sender] = None
         if len(self.first_key_users) > MAX_STRANGERS:
             del self.first_key_users[next(iter(self.first_key_users))]
@@ -110,13 +116,16 @@ class KeyChoice:
         shared = [
             key_id for key_id in ring.ids if all(advertised[key_id] in ids for ids in accepted.values())
         ]
-        chosen = self._current = self._select(shared, first=ring.ids[0], current=current)
-        lacking = (peer.name for peer in peers if advertised[ring.ids[0]] not in accepted[peer.key_ids])
+        lacking = [peer.name for peer in peers if advertised[ring.ids[0]] not in accepted[peer.key_ids]]
+        accepting = 1 + len(peers) - len(lacking)
+        self._first_key_lead = accepting - len(lacking)
+        chosen = self._current = self._select(ring, shared, current)
         self.waits_for = () if chosen == ring.ids[0] else tuple(sorted(lacking))
         return ring.use(chosen)
 
-    def _select(self, shared: list[str], *, first: str, current: str) -> str:
+    def _select(self, ring: KeyRing, shared: list[str], current: str) -> str:
         """Return the id of the key to use. `shared` are those that all live peers accept, in order."""
+        first = ring.ids[0]
         replied_with = {key_id for key_id, _ in self._contacted.values()}
         for key_id in shared:
             if key_id in replied_with:
@@ -125,5 +134,7 @@ class KeyChoice:
             # While `plain` is accepted, anyone can register a peer without keys to end encryption.
             if key_id != PLAIN.id or key_id in (current, first):
                 return key_id
+        if self._first_key_lead < 0 and current in ring.ids:
+            return current  # a host that has removed it is ahead of most, and is lost alone
         # Keeping the current key would cut off each host that completes the rotation, one after another.
         return first

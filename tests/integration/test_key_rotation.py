@@ -138,6 +138,20 @@ async def test_seed_that_restarts_with_only_the_new_key_is_followed(open_cluster
         assert cluster.state(*HOSTS[:3]) == ({B}, {3})
 
 
+@pytest.mark.parametrize(
+    ("rings", "starter"), [(("ba", "a", "a"), "b"), (("ab", "b", "b"), "a"), (("pb", "pb", "b"), None)]
+)
+async def test_start_with_one_key_splits_no_majority_and_ends_no_encryption(
+    open_cluster, autojump_clock, rings, starter
+):
+    async with open_cluster(*[rings[2]] * 3) as cluster:
+        for host, keys in zip(HOSTS, rings, strict=False):
+            cluster.write(host, keys)
+        await trio.sleep(3)
+        assert isinstance(await cluster.start("four", starter, seeds=HOSTS[:1]), gg.SeedsUnreachable)
+        assert (cluster.state(*HOSTS[:3]), cluster.failures) == (({KEYS[rings[2]].id}, {3}), [])
+
+
 async def test_peer_that_was_cut_off_during_the_wait_returns(open_cluster, autojump_clock):
     async with open_cluster("ba", "ba", "ab") as cluster:
         cluster.write("three", "a")
