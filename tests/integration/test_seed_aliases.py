@@ -45,20 +45,25 @@ async def test_start_through_an_alias_gets_a_large_state(kind, keys, autojump_cl
 
 
 @pytest.mark.parametrize("kind", ALIAS_KINDS)
-async def test_alias_of_a_live_seed_is_pinged_rarely_and_may_lead_to_a_new_one(kind, autojump_clock):
-    def count_ping(packet):
-        if packet.target.host == alias:
-            pings.append(packet)
-
+async def test_new_seed_behind_the_alias_of_a_live_one_is_found_promptly(kind, autojump_clock):
+    """It is a cluster of its own until then, and its jobs wait only for so long."""
     async with aliased_seed(kind) as (hosts, alias):
-        worker, pings = await hosts.start("worker", seeds=[alias]), []
-        await trio.sleep(5)
-        hosts.network._udp.on_send = count_ping
-        await trio.sleep(30)
-        assert len(pings) <= 30 / (0.75 * gg.Config.lan().seed_interval)
+        worker = await hosts.start("worker", seeds=[alias])
+        await trio.sleep(20)
         assert drops(hosts) == 0
-
         await hosts.start("next", seeds=["next"])
         hosts.network._udp.translation._machines[alias] = "10.0.0.3"
-        await trio.sleep(10)
+        await trio.sleep(1.4)
         assert {node.name for node in worker.nodes()} == {"seed", "worker", "next"}
+
+
+async def test_node_that_advertises_a_wrong_address_joins_no_group(autojump_clock):
+    async with aliased_seed("address") as (hosts, _):
+        seed, events = hosts.up["seed"].coordinator, []
+        await seed.create_group("g")
+        seed.watch_join_group("g", events.append)
+        worker = await hosts.start("worker", seeds=["seed"], advertise="10.0.0.9:7946")
+        await worker.join_group("g", wait=False)
+        await trio.sleep(10)
+        assert events == []
+        assert drops(hosts) > 0

@@ -33,7 +33,7 @@ from gossipgroups.protocol.token_bucket import TokenBucket
 from gossipgroups.protocol.wire.codec import pack_section
 from gossipgroups.protocol.wire.cookies import Cookies
 from gossipgroups.protocol.wire.header import Header, Message
-from gossipgroups.protocol.wire.messages import Buckets, Cookie, Ping, Proof, Rumours
+from gossipgroups.protocol.wire.messages import Buckets, Cookie, Hashes, Ping, Proof, Repair, Rumours, Want
 from gossipgroups.protocol.wire.outbox import Outbox
 from gossipgroups.protocol.wire.window import Window
 
@@ -46,10 +46,7 @@ COOKIE_RATE = 2000.0
 CHALLENGE_INTERVAL = 1.0
 """Minimum seconds between challenges to one sender, and between echoes of its cookies."""
 START_LINGER = 5.0
-"""Seconds for which a start's source address stays acceptable, because replies may still be queued there.
-
-If it stayed for longer, nobody would notice a node whose advertised address is wrong.
-"""
+"""Seconds for which a download may continue from a start's source address, where replies may be queued."""
 
 
 class PingMatcher(Protocol):
@@ -169,7 +166,7 @@ class DatagramFilter:
         is_original = self._is_original(sender, message, source, registered, validated)
         may_be_alias = source != registered and new_address is None
         is_start = may_be_alias and self._belongs_to_start(message, sender, source, validated, now)
-        follows_start = may_be_alias and sender is not None and sender.is_starting_at(source, now)
+        follows_start = may_be_alias and self._follows_start(message, sender, source, now)
         is_tolerated = not is_original and (is_start or follows_start)
         if not (is_original or is_tolerated or self._has_moved(message, new_address, validated, size, now)):
             if registered is None:
@@ -281,6 +278,16 @@ class DatagramFilter:
             return True
         is_proved = validated is not None or (sender is not None and sender.is_starting_at(source, now))
         return is_proved and _requests_state(message)
+
+    def _follows_start(self, message: Message, sender: _Sender | None, source: Address, now: float) -> bool:
+        """Return whether a datagram is a late part of a download, on the path that the start has used.
+
+        Other traffic must be dropped, or a node that advertises a wrong address would join groups and flap.
+        """
+        if sender is None or not sender.is_starting_at(source, now):
+            return False
+        is_repair = any(isinstance(section, Hashes | Repair | Want) for section in message.sections)
+        return is_repair or self._answers.is_answer(message)
 
     def _reply_to_possible_clone(
         self, message: Message, registered: Address, validated: Peer | None, now: float

@@ -195,7 +195,7 @@ def draw(seed: int, *, has_majority: bool = False) -> FleetCase:
         # Behind a proxy, a seed cannot recognise its own alias, so only dedicated seeds have one.
         alias = rng.choice(list(ALIAS_KINDS)) if layout == "dedicated" else "address"
         keys = [Distribute("a", (0.0,) * len(slots))] if rng.random() < 0.5 else []
-        replaced = (*keys, Replace(end=rng.choice(["stop", "crash"])))
+        replaced: tuple[Step, ...] = (*keys, Replace(end=rng.choice(["stop", "crash"])))
         case = FleetCase(hosts, (work,), preset=preset, seed=seed, layout=layout, steps=replaced)
         return replace(case, alias=alias, state_size=rng.choice([60_000, 120_000, 200_000]))
 
