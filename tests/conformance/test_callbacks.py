@@ -10,7 +10,7 @@ import anyio
 import pytest
 
 import gossipgroups as gg
-from tests.conformance.hosts import CONFIG, Asyncio, EventLoop, Host, Polled, Threads, on
+from tests.conformance.hosts import CONFIG, Asyncio, EventLoop, Host, Polled, Threads, Trio, on
 
 
 def joined(member, group="g"):
@@ -385,6 +385,23 @@ async def test_task_that_a_callback_starts_is_not_awaited(host):
             await a.join_group("g", member_id=member, create=True)
         await host.until(lambda: sorted(followed) == list("xyz"))
         tasks.cancel_scope.cancel()
+
+
+@on(Trio)
+async def test_awaitable_with_a_field_named_done_is_awaited(host):
+    async def note():
+        notes.append("awaited")
+
+    def make_query(event):
+        query = Query(note())
+        query.done = False
+        return query
+
+    (a,) = await host.start("a")
+    notes = []
+    a.watch_join_group("g", make_query)
+    await a.join_group("g", create=True)
+    await host.until(lambda: notes == ["awaited"])
 
 
 @pytest.mark.parametrize("wrap", [WrappedCoroutine, Query, CancellableQuery])
