@@ -84,16 +84,34 @@ def _check_method(name: str, sock: socket.socket, args: tuple[Any, ...]) -> None
     _check(f"{kind} {name}({', '.join(hosts)})", hosts)
 
 
-def _wrap_method(real: Callable[..., Any]) -> Any:
+def _wrap_method(real: Callable[..., Any], name: str) -> Any:
     if type(real) is not MethodDescriptorType:  # a mock with a spec would pass `isinstance`
         # A test's mock must be called unchecked, but it looks like a wrapper that calls the built-in method.
         _audit_replaced_methods()
-        return real
+        return _check_failed_lookups(real, name) if _is_plain_function(real) else real
 
     @wraps(real)
     def checked(self: socket.socket, /, *args: Any) -> Any:
-        _check_method(real.__name__, self, args)
+        _check_method(name, self, args)
         return real(self, *args)
+
+    return checked
+
+
+def _is_plain_function(replacement: object) -> bool:
+    return inspect.isfunction(replacement) and not hasattr(replacement, "mock_calls")
+
+
+def _check_failed_lookups(replacement: Callable[..., Any], name: str) -> Any:
+    """Check a call whose host name does not resolve, which ends before its audit event."""
+
+    @wraps(replacement)
+    def checked(self: socket.socket, /, *args: Any, **kwargs: Any) -> Any:
+        try:
+            return replacement(self, *args, **kwargs)
+        except socket.gaierror:
+            _check_method(name, self, args)
+            raise
 
     return checked
 
@@ -151,7 +169,7 @@ def _wrap_getaddrinfo(real: Callable[..., Any]) -> Any:
 
 GUARDS: dict[tuple[Any, str], Callable[[Any], object]] = {
     **{
-        (socket.socket, name): _wrap_method
+        (socket.socket, name): partial(_wrap_method, name=name)
         for name in ("bind", "connect", "connect_ex", "listen", "sendmsg", "sendto")
         if hasattr(socket.socket, name)
     },

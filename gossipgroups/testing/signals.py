@@ -5,8 +5,10 @@ from __future__ import annotations
 import inspect
 import os
 import signal
+import sys
 from collections.abc import Callable
-from functools import partial, wraps
+from contextvars import ContextVar
+from functools import cache, partial, wraps
 from types import BuiltinFunctionType
 from typing import Any
 
@@ -20,7 +22,6 @@ from gossipgroups.testing.threads.turns import here
 from gossipgroups.transport.network import current_network
 
 SIMULATED = (signal.SIGINT, signal.SIGTERM)
-_set_real_handler = getattr(*SET_SIGNAL)
 _raise_real_signal = signal.raise_signal
 
 
@@ -70,22 +71,43 @@ def _deliver(number: int, function_name: str) -> bool:
     return True
 
 
+class _Intercepted(BaseException):
+    """Ends a replacement's call of the real `os.kill`."""
+
+
+_is_intercepting: ContextVar[bool] = ContextVar("is_intercepting", default=False)
+
+
+@cache
+def _audit_kills() -> None:
+    """Add the hook that intercepts `os.kill`. It cannot be removed, so it is added only when it is needed."""
+
+    def audit(event: str, args: tuple[Any, ...]) -> None:
+        if event == "os.kill" and _is_intercepting.get() and args[0] == os.getpid():
+            raise _Intercepted
+
+    sys.addaudithook(audit)
+
+
 def _sends_signal(replacement: Callable[..., object], args: tuple[int, ...]) -> bool:
-    """Call a test's replacement for a function, and return whether it has sent the real signal.
+    """Call a test's replacement for a function, and return whether it has tried to send the real signal.
 
     A mock sends none. A spy does, which would end the test's process if the signal were not intercepted.
     """
-    received = []
-    try:
-        previous = _set_real_handler(args[-1], lambda number, frame: received.append(number))
-    except ValueError:  # only the main thread can set a handler
-        replacement(*args)
-        return False
+    _audit_kills()
+    token = _is_intercepting.set(True)
+    # `raise_signal` has no audit event, but its signal goes to this thread, where it can be held back.
+    mask = signal.pthread_sigmask(signal.SIG_BLOCK, args[-1:])
     try:
         replacement(*args)
+        if is_pending := args[-1] in signal.sigpending():
+            signal.sigwait(args[-1:])
+    except _Intercepted:
+        return True
     finally:
-        _set_real_handler(args[-1], previous)  # this runs a pending handler first
-    return bool(received)
+        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+        _is_intercepting.reset(token)
+    return is_pending
 
 
 def _wrap_send(real: Callable[..., None], name: str) -> Any:

@@ -12,6 +12,7 @@ import time
 import traceback
 import types
 import warnings
+from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
 import pytest
@@ -155,17 +156,41 @@ def test_mock_of_a_guarded_function_is_called(target, call, autospec, grpc):
     assert sorted(survivors) == list(HOSTS)
 
 
-def test_signal_that_a_spy_passes_on_reaches_only_its_program():
+@pytest.mark.parametrize("in_thread", [False, True])
+@pytest.mark.parametrize(("module", "name"), [(os, "kill"), (signal, "raise_signal")])
+def test_signal_that_a_spy_passes_on_reaches_only_its_program(module, name, in_thread):
     async def program(host):
         signal.signal(signal.SIGTERM, lambda *_: received.append(host))
-        os.kill(os.getpid(), signal.SIGTERM)
+        if name == "kill":
+            os.kill(os.getpid(), signal.SIGTERM)
+        else:
+            signal.raise_signal(signal.SIGTERM)
         await idle(host)
 
-    received = []
-    with mock.patch("os.kill", wraps=os.kill) as spy:
+    def play():
         Schedule(HOSTS).play(program, backend="asyncio", within=1)
+
+    received = []
+    with mock.patch.object(module, name, wraps=getattr(module, name)) as spy, ThreadPoolExecutor() as pool:
+        if in_thread:
+            pool.submit(play).result()
+        else:
+            play()
     assert spy.call_count == 2
     assert sorted(received) == list(HOSTS)
+
+
+async def test_wrapped_connect_that_cannot_resolve_a_simulated_host_warns(monkeypatch, autojump_clock):
+    def connect(sock, address):
+        raise socket.gaierror  # as the real method would
+
+    async def program():
+        with socket.socket() as sock, pytest.raises(OSError, match="cannot reach the simulated host"):
+            sock.connect(("beta", 80))
+
+    monkeypatch.setattr(socket.socket, "connect", connect)
+    with SimulatedNetwork(hosts=HOSTS) as network, pytest.warns(RuntimeWarning, match="sockets=True"):
+        await network.run("alpha", program)
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="needs a second loopback address")
