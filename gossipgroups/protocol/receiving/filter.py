@@ -60,8 +60,12 @@ class PingMatcher(Protocol):
         """Return the destination of the ping that a datagram replies to, or `None`."""
         ...
 
-    def is_from_seed(self, message: Message) -> bool:
-        """Return whether the sender has replied at a seed address, where this node is still meeting it."""
+    def is_meeting(self, sender: NodeId) -> bool:
+        """Return whether a node has replied at a seed address, where this node is still meeting it."""
+        ...
+
+    def answers_seed_ping(self, message: Message) -> bool:
+        """Return whether a datagram replies to a ping with which this node meets a seed."""
         ...
 
     def ping_again(self, number: int, now: float) -> bytes:
@@ -258,9 +262,11 @@ class DatagramFilter:
         """Return whether a datagram comes from the original node rather than a clone."""
         if registered is None:
             # The advertised address is still unknown, so trust the first source and any that replies to a
-            # ping: a seed behind a port forwarder may reply from its own address.
+            # ping: a seed behind a port forwarder may reply from its own address, and sends its ack last.
             first = None if sender is None else sender.first_address
-            return first in (None, source) or validated is not None or self._answers.is_answer(message)
+            if first in (None, source) or validated is not None or self._answers.is_answer(message):
+                return True
+            return self._answers.is_meeting(message.sender)
         if source == registered or (sender is not None and source == sender.other_address):
             return True
         if validated is not None and validated.address == registered:
@@ -274,17 +280,24 @@ class DatagramFilter:
 
         A node that requests the state with a valid cookie has only just drawn its id, so it has no clone.
         """
-        if self._answers.is_from_seed(message):
+        if self._answers.answers_seed_ping(message):
+            return True
+        is_known_source = sender is not None and source == sender.start_address
+        if is_known_source and self._answers.is_meeting(message.sender):
             return True
         is_proved = validated is not None or (sender is not None and sender.is_starting_at(source, now))
         return is_proved and _requests_state(message)
 
     def _follows_start(self, message: Message, sender: _Sender | None, source: Address, now: float) -> bool:
-        """Return whether a datagram is a late part of a download, on the path that the start has used.
+        """Return whether a datagram is a late part of a start that has recently used a second path.
 
         Other traffic must be dropped, or a node that advertises a wrong address would join groups and flap.
         """
-        if sender is None or not sender.is_starting_at(source, now):
+        if sender is None or now >= sender.start_ends:
+            return False
+        if message.sender not in self._replica.nodes:
+            return True  # gossip on the direct path may overtake the request that carries its register
+        if source != sender.start_address:
             return False
         is_repair = any(isinstance(section, Hashes | Repair | Want) for section in message.sections)
         return is_repair or self._answers.is_answer(message)

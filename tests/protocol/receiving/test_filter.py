@@ -135,6 +135,7 @@ class Rig:
             self.replica.merge(a_node(number))
         self.outbox = Outbox(ME, TaggedSeal(CLUSTER))
         self.awaited: set[int] = set()
+        self.meets_seed = False
         self.ping_target: Address | None = None
         """The destination of the awaited pings, if it is not the advertised address."""
         self.old_address_probes: list[NodeId] = []
@@ -155,8 +156,11 @@ class Rig:
         at = self.ping_target or (None if register is None else register.address)
         return at if self.is_answer(message) else None
 
-    def is_from_seed(self, message: Message) -> bool:
-        return False
+    def is_meeting(self, sender) -> bool:
+        return self.meets_seed
+
+    def answers_seed_ping(self, message: Message) -> bool:
+        return self.meets_seed and self.is_answer(message)
 
     def ping_again(self, number: int, now: float) -> bytes:
         return pack_section(Ping(number, 0, 0))
@@ -326,6 +330,16 @@ def test_new_senders_must_prove_freshness_after_an_eviction() -> None:
     rig.awaited = {77}
     assert rig.deliver(2, Ack(76, 0)) == UNPROVED
     assert rig.deliver(2, Ack(77, 0)) is None
+
+
+def test_starting_node_accepts_its_seed_at_the_alias_that_replied_but_not_a_clone() -> None:
+    rig, alias = Rig(), an_address(50)
+    rig.meets_seed, rig.awaited, rig.ping_target = True, {7}, alias
+    assert rig.deliver(1, Ack(7, 0), source=alias) is None
+    assert rig.deliver(1, source=alias, now=60.0) is None
+    assert rig.deliver(1, source=an_address(77), now=60.0) == "elsewhere"
+    rig.meets_seed = False
+    assert rig.deliver(1, source=alias, now=60.0) == "elsewhere"
 
 
 def test_clone_of_expired_node_cannot_reuse_its_sequence_numbers() -> None:
