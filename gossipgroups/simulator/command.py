@@ -40,6 +40,8 @@ How soon are 5 lost machines of 100 noticed, and what is the traffic?
   {command} --nodes 100 --power-off 5
 What if one of three zones is cut off for a minute, with 2% loss?
   {command} --nodes 60 --zones 3 --loss 2% --cut zone3:60s
+What does 30% loss in one zone do?
+  {command} --nodes 30 --zones 3 --lossy zone3=30%:2m
 Does a 3 s pause evict a node with this setting, in any of 20 runs?
   {command} --pause node7:3s --set silent_timeout=4s --runs 20
 For how long are shards idle, or run twice, during a partition?
@@ -57,7 +59,7 @@ EPILOG = """\b
 The summary has a row for each fault and side (affected nodes, others):
   delay         seconds from the cause to each callback; "-" if there was none
   unconverged   callbacks delivered at the deadline, before all nodes agreed
-  false leaves  leave callbacks that no fault explains
+  false leaves  leave callbacks that no fault but packet loss explains
   recovery      seconds from the fault's last action until all views are right
   sends, peak   UDP traffic per node: mean, and the busiest second of any node
 The lines below them count the leave callbacks, and name the live members that

@@ -11,7 +11,7 @@ from math import inf
 from gossipgroups.errors import InvalidValue
 from gossipgroups.parsing import quoted, suggestion
 from gossipgroups.simulator import values
-from gossipgroups.simulator.scenario import DOWN, Kind, Outage, Phase, node_name
+from gossipgroups.simulator.scenario import DOWN, OF_LINKS, Kind, Outage, Phase, node_name
 
 MAX_NODES = 1000
 OUTAGES: dict[str, Kind] = {
@@ -21,6 +21,7 @@ OUTAGES: dict[str, Kind] = {
     "pause": "pause",
     "busy": "busy",
     "cut": "cut",
+    "lossy": "lossy",
     "restart": "stop",
     "add": "absent",
 }
@@ -42,11 +43,18 @@ class Fault:
     duration: float
     every: float
     batch: int
+    loss: float = 0.0
+
+    @staticmethod
+    def known_keys(table: Mapping[str, object]) -> tuple[str, ...]:
+        """Return the keys that a `[[fault]]` table may have. Elsewhere, `loss` is a misplaced setting."""
+        keys = (*OUTAGES, "at", "for", "every", "batch")
+        return (*keys, "loss") if "lossy" in table else keys
 
     @classmethod
     def parse(cls, table: Mapping[str, object]) -> Fault:
         """Parse one `[[fault]]` table. Raises `InvalidValue`."""
-        values.check_keys(table, (*OUTAGES, "at", "for", "every", "batch"))
+        values.check_keys(table, cls.known_keys(table))
         actions = [key for key in table if key in OUTAGES]
         if len(actions) != 1:
             raise InvalidValue(f"expected exactly one of {', '.join(OUTAGES)}, got {len(actions)}")
@@ -54,6 +62,10 @@ class Fault:
         for key in {"restart": (), "add": ("for", "every", "batch")}.get(action, ("every", "batch")):
             if key in table:
                 raise InvalidValue(f"{action} does not take {key!r}; remove it")
+        if action == "lossy" and "loss" not in table:
+            raise InvalidValue(
+                'lossy needs a loss rate; add loss = "30%", or as a flag write --lossy zone3=30%'
+            )
         duration = RESTART_DOWNTIME if action == "restart" else inf
         if "for" in table:
             duration = values.seconds(table["for"], "'for'")
@@ -69,6 +81,7 @@ class Fault:
             duration=duration,
             every=values.seconds(table["every"], "'every'") if "every" in table else duration + RESTART_GAP,
             batch=values.count(table.get("batch", 1), "'batch'", MAX_NODES),
+            loss=values.fraction(table.get("loss", 0), "the loss"),
         )
 
     @property
@@ -85,6 +98,8 @@ class Fault:
         if self.action == "restart":
             return f"restart {target}, {self.batch} every {self.every:g} s, each down for {self.duration:g} s"
         length = f" for {self.duration:g} s" if self.duration < inf else ""
+        if self.action == "lossy":
+            return f"lose {100 * self.loss:g}% of the packets of {target}{length}"
         return f"{self.action.replace('_', ' ')} {target}{length}"
 
 
@@ -102,7 +117,8 @@ def _phase(fault: Fault, at: float, plan: _Plan) -> Phase:
     for slot, times in plan.items():
         batches.setdefault(times, []).append(slot)
     kind = OUTAGES[fault.action]
-    return Phase(fault.title, at, tuple(Outage(kind, frozenset(batches[times]), *times) for times in batches))
+    outages = (Outage(kind, frozenset(slots), *times, fault.loss) for times, slots in batches.items())
+    return Phase(fault.title, at, tuple(outages))
 
 
 class Resolver:
@@ -112,7 +128,7 @@ class Resolver:
         self._slots = slots
         self._zones = {zone.lower(): index for index, zone in enumerate(zones)}
         self._free_at = [0.0] * nodes
-        """For each node started so far, the end of its last outage other than a cut or a rolling restart."""
+        """For each node started so far, the end of its last outage, except for links and rolling restarts."""
         self._restarts: dict[int, _Plan] = {}
         """For each node, the plan of its last rolling restart, which later faults can still change."""
         self._removed: set[int] = set()
@@ -143,7 +159,7 @@ class Resolver:
         slots, end = self._select(fault, at), round(at + fault.duration, 6)
         if fault.action == "restart":
             return self._plan_restart(fault, at, slots)
-        if fault.action != "cut":
+        if OUTAGES[fault.action] not in OF_LINKS:
             slots = self._occupy(slots, OUTAGES[fault.action], at, end)
         return dict.fromkeys(slots, (at, end))
 
@@ -188,15 +204,15 @@ class Resolver:
 
     def _select(self, fault: Fault, at: float) -> list[int]:
         present = {slot for slot in range(len(self._free_at)) if slot not in self._removed}
-        is_cut = fault.action == "cut"
-        free = sorted(slot for slot in present if is_cut or self._is_free(slot, at))
+        is_of_links = OUTAGES[fault.action] in OF_LINKS
+        free = sorted(slot for slot in present if is_of_links or self._is_free(slot, at))
         selected = set().union(*(self._match(target, present, free) for target in fault.targets))
         if not selected & present:
             raise InvalidValue("none of these nodes is running")
-        if is_cut:
-            if present <= selected:
-                raise InvalidValue("no node would be on the other side; cut fewer nodes, or use more zones")
-            # Nodes that are added to a zone during the cut are behind it too.
+        if fault.action == "cut" and present <= selected:
+            raise InvalidValue("no node would be on the other side; cut fewer nodes, or use more zones")
+        if is_of_links:
+            # It also affects the nodes that are added to a zone meanwhile.
             return sorted(selected)
         return sorted(selected & present)
 

@@ -9,7 +9,7 @@ from itertools import permutations
 import trio
 
 from gossipgroups.config import Config
-from gossipgroups.simulator.scenario import Scenario, node_name
+from gossipgroups.simulator.scenario import Outage, Scenario, node_name
 from gossipgroups.simulator.summary import Traffic
 from gossipgroups.testing.connections import SimulatedConnections
 from gossipgroups.testing.medium import HEADER_BYTES, Line
@@ -36,6 +36,7 @@ class ScenarioNetwork(SimulatedNetwork):
         self.configs: set[Config] = set()
         """Those of all coordinators so far."""
         addresses = [self.address(host) for host in self.hosts]
+        self._scenario = scenario
         self._warm_up = scenario.warm_up
         self._slots = {address: slot for slot, address in enumerate(addresses)}
         self._seeds = addresses[: scenario.seed_nodes]
@@ -45,6 +46,13 @@ class ScenarioNetwork(SimulatedNetwork):
             for zone in range(len(scenario.zones)):
                 links = permutations((addresses[slot] for slot in scenario.zone_slots(zone)), 2)
                 self._udp.medium.between.update(dict.fromkeys(links, line))
+
+    def set_losses(self, lossy: Sequence[Outage]) -> None:
+        """Give every link the conditions that it has during these outages."""
+        addresses = list(self._slots)
+        for slots, latency, loss in self._scenario.links(lossy):
+            pairs = permutations((addresses[slot] for slot in slots), 2)
+            self._udp.medium.between.update(dict.fromkeys(pairs, Line(latency=latency, loss=loss)))
 
     def _count(self, packet: Packet) -> None:
         now, slot = trio.current_time(), self._slots[packet.source.host]

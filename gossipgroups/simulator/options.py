@@ -40,6 +40,11 @@ FAULTS = (
     ("--busy", "FAULT", "Stall processes, as a call that holds the GIL or a long GC pause does."),
     ("--cut", "FAULT", "Partition the targets from all other nodes."),
     (
+        "--lossy",
+        "FAULT",
+        "Drop packets on every link of the targets. Write TARGET=LOSS, as in zone3=30%:60s.",
+    ),
+    (
         "--restart",
         "FAULT",
         f"Rolling restart. Each node is down for DURATION (default {RESTART_DOWNTIME:g}s), or is skipped if "
@@ -121,6 +126,8 @@ def _take_document(params: dict[str, Any], actions: list[str]) -> dict[str, Any]
         text, has_time, time = next(texts[action]).partition("@")
         target, has_duration, duration = text.partition(":")
         fault = {action: target} | (rolling if action == "restart" else {})
+        if action == "lossy" and "=" in target:
+            fault["lossy"], _, fault["loss"] = target.rpartition("=")
         fault |= ({"at": time} if has_time else {}) | ({"for": duration} if has_duration else {})
         document.setdefault("fault", []).append(fault)
     return document

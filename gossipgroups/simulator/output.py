@@ -166,7 +166,8 @@ def _explain_leaves(phase: Phase, sides: dict[str, Figures]) -> Iterator[str]:
         return
     text = counted(total.leave_callbacks, "leave callback")
     if total.false_leaves:
-        text += f", {total.false_leaves:,} of them false, because no fault explains them"
+        reason = "the members were still reachable" if phase.is_lossy else "no fault explains them"
+        text += f", {total.false_leaves:,} of them false, because {reason}"
     elif total.leave_callbacks:
         text += ", none of them false"
     if total.late_leaves:

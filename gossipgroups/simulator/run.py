@@ -18,7 +18,7 @@ from gossipgroups.simulator.observer import Observer
 from gossipgroups.simulator.output import listed
 from gossipgroups.simulator.programs import Program, workload
 from gossipgroups.simulator.result import Result
-from gossipgroups.simulator.scenario import SUSPENDED, Change, Scenario, node_name, sides_of
+from gossipgroups.simulator.scenario import SUSPENDED, Change, Outage, Scenario, node_name, sides_of
 from gossipgroups.testing import NotSimulated
 from gossipgroups.testing.cluster import Cluster
 from gossipgroups.testing.schedule import run_in_virtual_time, runner_of
@@ -43,7 +43,9 @@ def simulate(
         run = runner_of(network, backend)
         cluster = Cluster(network, network.hosts, run, function, recorder=observer.recorder, keep_going=True)
         try:
-            run_in_virtual_time(seed, partial(cluster.run, partial(_play, scenario, cluster, on_second)))
+            run_in_virtual_time(
+                seed, partial(cluster.run, partial(_play, scenario, network, cluster, on_second))
+            )
         except BaseExceptionGroup as group:  # trio wraps Ctrl-C
             raise first_exception(group) from None
     result = observer.finish(network.trace.hexdigest())
@@ -91,7 +93,9 @@ def _silenced() -> Iterator[None]:
         logger.propagate = propagated
 
 
-async def _play(scenario: Scenario, cluster: Cluster, on_second: Callable[[], None] | None) -> None:
+async def _play(
+    scenario: Scenario, network: ScenarioNetwork, cluster: Cluster, on_second: Callable[[], None] | None
+) -> None:
     next_second = 1
 
     async def sleep_until(time: float) -> None:
@@ -105,11 +109,15 @@ async def _play(scenario: Scenario, cluster: Cluster, on_second: Callable[[], No
             await trio.sleep_until(scenario.warm_up + time)
 
     cuts: list[frozenset[int]] = []
+    lossy: list[Outage] = []
     for change in scenario.changes():
         await sleep_until(change.time)
         if change.outage.kind == "cut":
             (cuts.append if change.is_start else cuts.remove)(change.outage.slots)
-            cluster.network.partition(*(map(node_name, side) for side in sides_of(cuts)))
+            network.partition(*(map(node_name, side) for side in sides_of(cuts)))
+        elif change.outage.kind == "lossy":
+            (lossy.append if change.is_start else lossy.remove)(change.outage)
+            network.set_losses(lossy)
         else:
             for slot in sorted(change.outage.slots):
                 _apply(cluster, change, node_name(slot))

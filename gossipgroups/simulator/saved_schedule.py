@@ -8,7 +8,7 @@ from dataclasses import asdict
 from typing import Any
 
 from gossipgroups.config import Config
-from gossipgroups.simulator.scenario import GROUP, SUSPENDED, Change, Scenario, sides_of
+from gossipgroups.simulator.scenario import GROUP, SUSPENDED, Change, Outage, Scenario, sides_of
 from gossipgroups.testing.latency import Uniform
 
 FAULTS = {"kill": "crash", "power_off": "crash silent", "stop": "stop", "pause": "pause", "busy": "busy"}
@@ -29,8 +29,8 @@ def schedule_json(scenario: Scenario, seed: int) -> str:
 
 
 def _steps(scenario: Scenario) -> Iterator[Step]:
-    def line(latency: Uniform) -> dict[str, Any]:
-        return {"latency": {"kind": "uniform", **asdict(latency)}, "loss": scenario.loss}
+    def line(latency: Uniform, loss: float = scenario.loss) -> dict[str, Any]:
+        return {"latency": {"kind": "uniform", **asdict(latency)}, "loss": loss}
 
     yield {"do": "weather", "line": line(scenario.zone_latency)}
     if scenario.latency != scenario.zone_latency:
@@ -38,12 +38,17 @@ def _steps(scenario: Scenario) -> Iterator[Step]:
             yield {"do": "within", "slots": list(scenario.zone_slots(zone)), "line": line(scenario.latency)}
     now: float = -scenario.warm_up
     cuts: list[frozenset[int]] = []
+    lossy: list[Outage] = []
     for change in scenario.changes():
         yield from _wait(change.time - now)
         now = change.time
         if change.outage.kind == "cut":
             (cuts.append if change.is_start else cuts.remove)(change.outage.slots)
             yield {"do": "partition", "sides": sides_of(cuts)} if cuts else {"do": "heal"}
+        elif change.outage.kind == "lossy":
+            (lossy.append if change.is_start else lossy.remove)(change.outage)
+            for slots, latency, loss in scenario.links(lossy):
+                yield {"do": "within", "slots": slots, "line": line(latency, loss)}
         else:
             yield from (_process_step(scenario, change, slot) for slot in sorted(change.outage.slots))
     yield from _wait(scenario.duration - now)

@@ -63,7 +63,8 @@ def summarise(scenario: Scenario, views: Views, traffic: Traffic, seed: int | No
             if phase.outages:
                 recovered = max(views.correct_at(slot, end, until) for slot in slots)
                 figures.recoveries.add(recovered - end)
-                stop = min(recovered, until)
+                is_lasting_loss = phase.is_lossy and end == phase.start  # its traffic never recovers
+                stop = until if is_lasting_loss else min(recovered, until)
             first = floor(phase.start)
             last = max(first + 1, ceil(stop))
             window = slice(first + scenario.warm_up, last + scenario.warm_up)

@@ -15,7 +15,7 @@ from math import inf
 from typing import Literal
 
 from gossipgroups.simulator.figures import Figures
-from gossipgroups.simulator.scenario import DOWN, SUSPENDED, Outage, Scenario
+from gossipgroups.simulator.scenario import DOWN, OF_LINKS, SUSPENDED, Outage, Scenario
 
 State = Literal["correct", "partitioned", "stale", "incomplete", "paused", "down"]
 """`partitioned` is correct for one side of a cut. `stale` holds unreachable members, and `incomplete` lacks
@@ -57,7 +57,7 @@ class Views:
         self._affected = [phase.slots for phase in scenario.phases]
         self._changes = deque(scenario.changes())
         self._outages: list[list[Cause]] = [[] for _ in slots]
-        """The outages that can hide each slot."""
+        """The outages that can hide each slot, or make it lose packets."""
         for index, phase in enumerate(scenario.phases):
             for outage in phase.outages:
                 for slot in slots if outage.kind == "cut" else outage.slots:
@@ -86,7 +86,7 @@ class Views:
             while self._changes and self._changes[0].time == time:
                 change = self._changes.popleft()
                 self._apply(change.outage, change.is_start)
-                if change.outage.end == inf and change.outage.kind != "cut":
+                if change.outage.end == inf and change.outage.kind not in OF_LINKS:
                     self._never_resuming |= self._paused & _bitmap(change.outage.slots)
             for slot in range(len(self._views)):
                 reachable = self._everyone & ~self._down & ~self._never_resuming
@@ -101,7 +101,7 @@ class Views:
             (self._cuts.append if is_start else self._cuts.remove)(bitmap)
         elif outage.kind in SUSPENDED:
             self._paused ^= bitmap
-        else:
+        elif outage.kind in DOWN:
             self._down ^= bitmap
             for slot in outage.slots:
                 self._views[slot] = 0
@@ -136,7 +136,7 @@ class Views:
             self._outsiders ^= 1 << subject
             self._check_all(now)
         self._check(now, observer)
-        phase, outage = cause or (bisect_right(self._starts, now) - 1, None)
+        phase, outage = cause or (self._phase_without_cause(now, observer, subject), None)
         figures = self.figures[phase, observer in self._affected[phase]]
         figures.callbacks += 1
         figures.unconverged += not converged
@@ -154,6 +154,15 @@ class Views:
             has_exited = self._down >> subject & 1 or (outage is not None and outage.kind in DOWN)
             if not (has_exited or is_intended):
                 figures.evicted.add(subject)
+
+    def _phase_without_cause(self, now: float, observer: int, subject: int) -> int:
+        """Return the phase of a loss on the link between two nodes, or else the one that started last."""
+        lossy = (
+            phase
+            for phase, outage in (*self._outages[observer], *self._outages[subject])
+            if outage.kind == "lossy" and outage.start <= now < outage.end
+        )
+        return max(lossy, default=bisect_right(self._starts, now) - 1)
 
     def _leave_cause(self, now: float, observer: int, subject: int) -> Cause | None:
         """Return the outage that explains a leave, which may arrive after its end."""

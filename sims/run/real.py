@@ -62,6 +62,8 @@ def unsupported(scenario: Scenario) -> str | None:
     cuts = _cuts(scenario)
     if len({change.outage.slots for change in cuts}) > 1 or any(change.is_start for change in cuts[1::2]):
         return "all cuts must have the same target, and must not overlap"
+    if any(phase.is_lossy for phase in scenario.phases):
+        return "lossy targets are not emulated; use --loss"
     if scenario.config != PRESETS[scenario.preset]():
         return "Config overrides are not supported; use a preset"
     if max(scenario.latency.longest, scenario.zone_latency.longest) > MAX_LATENCY:
