@@ -44,7 +44,7 @@ def _wrap_start(start: Callable[[threading.Thread], None]) -> Any:
         if (network := current_network.get()) is not KERNEL and self.ident is None:
             inheritance.add_user(self)
             run: Callable[[], Any] = self.run
-            if (simulation := _simulation_of_program()) is not None:
+            if (simulation := simulation_of_program()) is not None:
                 if self.daemon:
                     simulation.real_threads.daemons.add(self)
                 # A crashed program cannot end it, and the test's process must still exit.
@@ -52,7 +52,7 @@ def _wrap_start(start: Callable[[threading.Thread], None]) -> Any:
             replace_run(self, partial(_run, self, network, run))
         try:
             start(self)
-            if (simulation := _simulation_of_program()) is not None:
+            if (simulation := simulation_of_program()) is not None:
                 simulation.real_threads.add(self)
         finally:
             if self.ident is None:  # it did not start
@@ -61,7 +61,8 @@ def _wrap_start(start: Callable[[threading.Thread], None]) -> Any:
     return start_on_network
 
 
-def _simulation_of_program() -> VirtualTime | None:
+def simulation_of_program() -> VirtualTime | None:
+    """Return the simulation whose clock waits for the calling program's threads, if there is one."""
     run = here.run
     return run if run and run.skips_waits and not run.is_closed and clock_offset.get() else None
 
@@ -91,7 +92,7 @@ def _wrap_start_worker(start: Callable[..., None]) -> Any:
 
     @wraps(start)
     def start_worker(function: Callable[[], Any], *args: Any, **kwargs: Any) -> None:
-        if (simulation := _simulation_of_program()) is None:
+        if (simulation := simulation_of_program()) is None:
             return start(function, *args, **kwargs)
         with outside():
             workers: queue.SimpleQueue[threading.Thread] = queue.SimpleQueue()
@@ -118,7 +119,7 @@ def _run(thread: threading.Thread, network: Network, run: Callable[[], None]) ->
 def _wrap_submitter(submit: Callable[..., Any], keyword: str) -> Any:
     @wraps(submit)
     def submit_on_network(self: object, /, *args: Any, **kwargs: Any) -> Any:
-        if isinstance(self, ThreadPoolExecutor) and args and (simulation := _simulation_of_program()):
+        if isinstance(self, ThreadPoolExecutor) and args and (simulation := simulation_of_program()):
             # The pool's threads may be from an earlier simulation.
             args = (_with_clock(simulation, partial(args[0], *args[1:], **kwargs), is_call=True),)
             kwargs = {}

@@ -36,6 +36,7 @@ from gossipgroups.errors import InvalidValue, shortened
 from gossipgroups.logs import error_hook
 from gossipgroups.protocol.ids import Address, Random, check_name
 from gossipgroups.protocol.keys import Entropy
+from gossipgroups.testing.anyio_threads import own_anyio_workers
 from gossipgroups.testing.clocks import WALL_TIME_AT_ZERO, use_virtual_clocks
 from gossipgroups.testing.connections import SimulatedConnections
 from gossipgroups.testing.directory import SharedDirectory
@@ -45,6 +46,7 @@ from gossipgroups.testing.medium import Line
 from gossipgroups.testing.process import Process, current_process
 from gossipgroups.testing.program_logs import program_logs
 from gossipgroups.testing.real_sockets import grpc_guards, warn
+from gossipgroups.testing.real_threads import ADVICE_WITH_SOCKETS
 from gossipgroups.testing.scheduler import seeded_scheduler
 from gossipgroups.testing.signals import own_signals
 from gossipgroups.testing.sockets import SimulatedDatagrams, SimulatedUdp
@@ -259,8 +261,11 @@ class SimulatedNetwork:
                     patches.enter_context(each)
                 if not isinstance(loop, ThreadedProgram):
                     patches.enter_context(own_signals.applied())
+                if isinstance(loop, VirtualLoop):
+                    patches.enter_context(own_anyio_workers().applied())
                 if self._has_sockets:
                     patches.enter_context(simulated_sockets.applied())
+                    simulation.real_threads.advice = ADVICE_WITH_SOCKETS
                 return await process.run(main, on_cancel=lambda: self.resume(process.host))
         finally:
             self._processes.remove(process)

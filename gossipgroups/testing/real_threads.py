@@ -20,6 +20,8 @@ TASKS = Path("/proc/self/task")
 POLL_INTERVAL = 0.0001
 """Real seconds between checks of a thread that is working."""
 ADVICE = 'mock it, or run the program with backend="threads"'
+ADVICE_WITH_SOCKETS = "mock it, or do its work in an async task"
+"""Simulated sockets are only available to async programs."""
 
 
 class RealThreads(trio.abc.Instrument):
@@ -27,6 +29,7 @@ class RealThreads(trio.abc.Instrument):
 
     def __init__(self, abort: Callable[[str], None]) -> None:
         self.warning: str | None = None
+        self.advice = ADVICE
         self.awaited: threading.Thread | None = None
         """The thread that is keeping the run waiting."""
         self.has_given_up = False
@@ -85,7 +88,7 @@ class RealThreads(trio.abc.Instrument):
         """Note that a thread's timer runs in real time, so that its work may never be done."""
         if thread in self._threads:
             self._timers.add(thread)
-            self.warning = f"thread {thread.name!r} of an async program waits in real time; {ADVICE}"
+            self.warning = f"thread {thread.name!r} of an async program waits in real time; {self.advice}"
         elif trio.lowlevel.in_trio_run():
             self.warning = (
                 "time.sleep blocks an async program, and takes no virtual time; await a sleep instead"
@@ -96,7 +99,7 @@ class RealThreads(trio.abc.Instrument):
         if not is_expected or threading.current_thread() not in self._threads:
             self._abort(
                 f"cannot wait for thread {threading.current_thread().name!r}, which woke an asyncio program: "
-                f"it waited in real time, was started outside the program, or is not on Linux; {ADVICE}"
+                f"it waited in real time, was started outside the program, or is not on Linux; {self.advice}"
             )
 
     def _on_change(self) -> None:
