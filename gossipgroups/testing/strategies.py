@@ -7,14 +7,18 @@
 
 Every choice lists its simplest value first, because hypothesis shrinks towards it. A step uses at most five
 choices: hypothesis cannot delete a larger list element in a single shrink attempt.
+
+The choices come from `st.randoms`, which shrinks like any strategy but has no parts. Hypothesis follows an
+example that has parts with several near copies, so that a search would try few different schedules.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
-from functools import cache
+from functools import partial
 from itertools import product
+from random import Random
 
 from hypothesis import Phase, settings
 from hypothesis import strategies as st
@@ -41,12 +45,17 @@ WAITS = ((0, 0), (1, 1), (0.1, 1), (5, 1), (20, 1), (0, 0.1), (10, 1), (0, 10))
 probe period and a suspicion timeout, and past removal."""
 FIRST_WAITS = ((0, 1), (0, 10))
 """Ranges of the delay before the first step, which would otherwise meet the program's timers in one phase."""
+DRAIN_WAITS = ((0, 1), (0, 0.1))
+"""Ranges of the time for which a host drains before its machine is lost."""
 FAULTS: tuple[type[Step], ...] = (Crash, Stop, Partition, Cut, Pause, BadLines)
 """The default fault types for `schedules`."""
 ALL_FAULTS: tuple[type[Step], ...] = (*FAULTS, Busy)
 
 MOST = 10
 """Default limit on the number of faults in a schedule."""
+EMPTY_ODDS, PATTERN_ODDS, END_ODDS, OMISSION_ODDS = 64, 4, 4, 32
+"""One in this many schedules has no step, begins with a pattern, ends after any given fault, and omits any
+given step of its pattern. Omissions let a failure shrink to the steps that matter."""
 
 PATIENT: settings
 """Settings for tests that play schedules: `@settings(PATIENT, max_examples=200)`.
@@ -91,43 +100,104 @@ def schedules(
     """
     _validate(hosts, faults, spare, also)
     targets = [host for host in hosts if host not in spare]
-    kinds = [_steps_of(kind, targets, hosts) for kind in ALL_FAULTS if kind in faults]
-    step = st.one_of([*kinds, *([] if also is None else [also])])
-    # Built once, because hypothesis validates every new strategy recursively before drawing from it.
-    return _schedules(tuple(hosts), st.tuples(step, st.booleans(), _delays(WAITS)), most)
+    kinds: list[_Kind] = [partial(_draw_fault, kind, targets, hosts) for kind in ALL_FAULTS if kind in faults]
+    if also is not None:
+        kinds.append(lambda draw, rng: draw(also))
+    return _schedules(tuple(hosts), kinds, _patterns(faults, targets), most)
 
 
-@cache
-def _delays(ranges: tuple[tuple[float, float], ...]) -> st.SearchStrategy[float]:
-    """Return a strategy that draws a range and three decimal digits of a position in it, as one choice.
-
-    Hypothesis shrinks an integer by clearing its high bits. These hold the last digits, so that 5.437 shrinks
-    to 5.43, 5.4 and 5. The number of ranges must therefore be a power of two.
-    """
-
-    def decode(choice: int) -> float:
-        digits, index = divmod(choice, len(ranges))
-        start, width = ranges[index]
-        fraction = sum((digits >> 4 * place & 15) * 10 // 16 / 10 ** (place + 1) for place in range(3))
-        return float(round(start + width * fraction, 4))
-
-    return st.integers(0, len(ranges) * 16**3 - 1).map(decode)
+_Kind = Callable[[st.DrawFn, Random], Step]
+"""Draws a fault of one type, or a custom step."""
+_Pattern = Callable[[Random], list[Step]]
+"""Draws two related faults, with their delays and recoveries."""
+_FAULTS_IN_PATTERN = 2
+_CHOICES = st.randoms(use_true_random=False)
 
 
 @st.composite
 def _schedules(
-    draw: st.DrawFn, hosts: tuple[str, ...], entries: st.SearchStrategy[tuple[Step, bool, float]], most: int
+    draw: st.DrawFn, hosts: tuple[str, ...], kinds: list[_Kind], patterns: list[_Pattern], most: int
 ) -> Schedule:
-    delay = draw(_delays(FIRST_WAITS))
+    rng = draw(_CHOICES)
+    # This choice is first, because hypothesis varies only the first choices of its early examples.
+    is_empty = _rarely(rng, EMPTY_ODDS)
+    seed = rng.randint(0, 2**16)
+    remaining = min(most, drawing.most)
+    if is_empty or remaining < 1:
+        return Schedule(hosts, (), seed)
+    delay = _draw_wait(rng, FIRST_WAITS)
     steps: list[Step] = []
+    has_ended = False
+    if patterns and remaining >= _FAULTS_IN_PATTERN and rng.randrange(PATTERN_ODDS) == PATTERN_ODDS - 1:
+        pattern = rng.choice(patterns)(rng)
+        steps += [step for step in pattern if isinstance(step, Wait) or not _rarely(rng, OMISSION_ODDS)]
+        steps += _draw_wait(rng, WAITS)
+        remaining -= _FAULTS_IN_PATTERN
+        has_ended = _rarely(rng, END_ODDS)
     recoveries: list[Step] = []
-    for step, should_recover, seconds in draw(st.lists(entries, max_size=min(most, drawing.most))):
-        steps += [step, *_wait(seconds)]
+    while remaining > 0 and not has_ended:
+        step = rng.choice(kinds)(draw, rng)
+        should_recover = rng.choice((False, True))
+        wait = _draw_wait(rng, WAITS)
+        steps += [step, *wait]
         if (recovery := _recovery_for(step)) is not None:
             recoveries.append(recovery)
         if should_recover and recoveries:  # the oldest first, so that faults overlap
-            steps += [recoveries.pop(0), *_wait(seconds)]
-    return Schedule(hosts, (*_wait(delay), *steps) if steps else (), draw(st.integers(0, 2**16)))
+            steps += [recoveries.pop(0), *wait]
+        remaining -= 1
+        has_ended = _rarely(rng, END_ODDS)
+    return Schedule(hosts, (*delay, *steps), seed)
+
+
+def _rarely(rng: Random, odds: int) -> bool:
+    """Return true once in `odds` times, and whenever hypothesis can shrink the choice."""
+    return rng.randrange(odds) == 0
+
+
+def _draw_wait(rng: Random, ranges: tuple[tuple[float, float], ...]) -> list[Step]:
+    """Draw a range and three decimal digits of a position in it, as one choice. A wait of 0 is no step.
+
+    Hypothesis shrinks an integer by clearing its high bits. These hold the last digits, so that 5.437 shrinks
+    to 5.43, 5.4 and 5. The number of ranges must therefore be a power of two.
+    """
+    digits, index = divmod(rng.randrange(len(ranges) * 16**3), len(ranges))
+    start, width = ranges[index]
+    fraction = sum((digits >> 4 * place & 15) * 10 // 16 / 10 ** (place + 1) for place in range(3))
+    seconds = float(round(start + width * fraction, 4))
+    return [Wait(seconds)] if seconds else []
+
+
+def _patterns(faults: Collection[type[Step]], targets: Sequence[str]) -> list[_Pattern]:
+    """Return the everyday combinations of these faults that independent draws would rarely produce."""
+    exits: list[Callable[[str], Step]] = []
+    if Crash in faults:
+        exits += [Crash, partial(Crash, silent=True)]
+    if Stop in faults:
+        exits.append(Stop)
+
+    def restart_together(rng: Random) -> list[Step]:
+        first = rng.choice(targets)
+        second = rng.choice([host for host in targets if host != first])
+        end = rng.choice(exits)
+        outage = _draw_wait(rng, WAITS)
+        return [end(first), end(second), *outage, Start(first), Start(second)]
+
+    def lose_while_draining(rng: Random) -> list[Step]:
+        host = rng.choice(targets)
+        return [Stop(host), *_draw_wait(rng, DRAIN_WAITS), Crash(host, silent=True)]
+
+    def crash_during_a_transfer(rng: Random) -> list[Step]:
+        host = rng.choice(targets)
+        return [BadLines(latency=0.3), *_draw_wait(rng, WAITS), Crash(host)]
+
+    patterns: list[_Pattern] = []
+    if exits and len(set(targets)) > 1:
+        patterns.append(restart_together)
+    if Stop in faults and Crash in faults:
+        patterns.append(lose_while_draining)
+    if BadLines in faults and Crash in faults:
+        patterns.append(crash_during_a_transfer)
+    return patterns
 
 
 def _validate(hosts: object, faults: object, spare: Collection[str], also: object) -> None:
@@ -148,22 +218,22 @@ def _validate(hosts: object, faults: object, spare: Collection[str], also: objec
         )
 
 
-def _steps_of(kind: type[Step], targets: Sequence[str], hosts: Sequence[str]) -> st.SearchStrategy[Step]:
+def _draw_fault(
+    kind: type[Step], targets: Sequence[str], hosts: Sequence[str], draw: st.DrawFn, rng: Random
+) -> Step:
     if kind is Partition:
         # A bitmask selects the hosts on one side.
         full_mask = 2 ** len(targets) - 1
-        masks = st.integers(1, max(1, full_mask - (len(targets) == len(hosts))))
-        return masks.map(
-            lambda mask: Partition(frozenset(host for bit, host in enumerate(targets) if mask >> bit & 1))
-        )
+        mask = rng.randint(1, max(1, full_mask - (len(targets) == len(hosts))))
+        return Partition(frozenset(host for bit, host in enumerate(targets) if mask >> bit & 1))
     if kind is Cut:
         pairs = [(source, target) for source in targets for target in hosts if source != target]
-        return st.sampled_from([Cut(*ends) for ends in pairs or [(targets[0], targets[0])]])
+        return Cut(*rng.choice(pairs or [(targets[0], targets[0])]))
     if kind is Crash:
-        return st.sampled_from([Crash(host, silent) for silent in (False, True) for host in targets])
+        return rng.choice([Crash(host, silent) for silent in (False, True) for host in targets])
     if kind is BadLines:
-        return st.sampled_from([BadLines(*line) for line in product((0.1, 0.0, 0.5), (0.0, 0.05, 0.3))])
-    return st.sampled_from(targets).map(kind)
+        return BadLines(*rng.choice(list(product((0.1, 0.0, 0.5), (0.0, 0.05, 0.3)))))
+    return kind(rng.choice(targets))  # type: ignore[call-arg]
 
 
 def _recovery_for(step: Step) -> Step | None:
@@ -177,10 +247,6 @@ def _recovery_for(step: Step) -> Step | None:
         case BadLines():
             return BadLines()
     return None
-
-
-def _wait(seconds: float) -> list[Step]:
-    return [Wait(seconds)] if seconds else []
 
 
 __all__ = [*(name for name in globals() if not name.startswith("_")), "PATIENT"]  # noqa: PLE0604

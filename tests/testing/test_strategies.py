@@ -1,0 +1,108 @@
+"""What the examples of a search are spent on. `test_schedules.py` covers the arguments of `schedules`."""
+
+import random
+from functools import cache
+
+import pytest
+from hypothesis import find, given, seed, settings
+
+from gossipgroups.testing import BadLines, Crash, Pause, Start, Stop, Wait
+from gossipgroups.testing.strategies import FAULTS, PATIENT, schedules
+
+pytestmark = pytest.mark.usefixtures("untraced")
+HOSTS = ("alpha", "beta", "gamma")
+
+
+@cache
+def search(number, **options):
+    """Return the schedules that a default search plays."""
+    played = []
+
+    @seed(number)
+    @settings(PATIENT, database=None, max_examples=100)
+    @given(schedules(HOSTS, **options))
+    def collect(schedule):
+        played.append(schedule)
+
+    collect()
+    return played
+
+
+def patterns_in(schedule):
+    """Name the everyday patterns among the steps that have an effect."""
+    now, exits, restarts, found = 0, {}, [], set()
+    for step in schedule.steps:
+        if isinstance(step, Wait):
+            now += step.seconds
+        elif isinstance(step, Crash | Stop) and step.host not in exits:
+            exits[step.host] = step, now
+        elif isinstance(step, Crash):
+            earlier, since = exits[step.host]
+            if step.silent and isinstance(earlier, Stop) and 0 < now - since <= 1:
+                found.add("lost while draining")
+        elif isinstance(step, Start) and step.host in exits:
+            _, since = exits.pop(step.host)
+            if now - since <= 1:
+                found.add("quick restart")
+            if any(host != step.host and (down, up) == (since, now) for host, down, up in restarts):
+                found.add("restart together")
+            restarts.append((step.host, since, now))
+    return found | {
+        f"lasting crash of {host}" for host, (step, _) in exits.items() if isinstance(step, Crash)
+    }
+
+
+PATTERNS = [
+    *(f"lasting crash of {host}" for host in HOSTS),
+    *("quick restart", "restart together", "lost while draining"),
+]
+
+
+@pytest.mark.parametrize("most", [1, 2, 10])
+def test_few_schedules_are_empty(most):
+    played = [*search(0, most=most), *search(1, most=most)]
+    assert sum(not schedule.steps for schedule in played) < 0.1 * len(played)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("pattern", PATTERNS)
+def test_everyday_pattern_occurs_in_nearly_every_search(pattern):
+    misses = [
+        number
+        for number in range(40)
+        if not any(pattern in patterns_in(schedule) for schedule in search(number))
+    ]
+    assert len(misses) <= 2
+
+
+@pytest.mark.parametrize(
+    "options",
+    [{"most": 0}, {"most": 1}, {"most": 2}, {"faults": (Stop, Pause)}, {"spare": HOSTS[:2], "most": 3}],
+    ids=str,
+)
+def test_patterns_respect_the_arguments(options):
+    for schedule in search(0, **options):
+        faults = [step for step in schedule.steps if isinstance(step, FAULTS) and step != BadLines()]
+        assert len(faults) <= options.get("most", 10)
+        for fault in faults:
+            assert isinstance(fault, options.get("faults", FAULTS))
+            assert getattr(fault, "host", None) not in options.get("spare", ())
+
+
+def test_failure_that_needs_no_fault_shrinks_to_no_step():
+    found = find(schedules(HOSTS), lambda schedule: schedule.seed > 100, random=random.Random(0))
+    assert (found.steps, found.seed) == ((), 101)
+
+
+def test_pattern_shrinks_to_the_step_that_matters():
+    def crashes_silently(schedule):
+        is_first = not seen
+        if is_first and "lost while draining" not in patterns_in(schedule):
+            return False
+        seen.append(schedule)
+        return any(isinstance(step, Crash) and step.silent for step in schedule.steps)
+
+    seen = []
+    many = settings(max_examples=1000, database=None)
+    found = find(schedules(HOSTS), crashes_silently, settings=many, random=random.Random(0))
+    assert found.steps == (Crash("alpha", silent=True),)
