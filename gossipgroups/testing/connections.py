@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.swim.connections import Attempt, TcpEvent
 from gossipgroups.testing.latency import Rng
-from gossipgroups.testing.medium import NOWHERE, Medium
+from gossipgroups.testing.medium import Medium
 
 SEGMENT_BYTES = 20
 """A TCP header without data."""
@@ -86,6 +86,13 @@ class Tcp:
         """Send a segment with retransmission. Call `arrived` on delivery, or `lost` after the last retry."""
         self._transmit(source, target, rng, arrived, lost, INITIAL_RTO)
 
+    def arrival_time(self, source: Address, target: Address, rng: Rng) -> float | None:
+        """Return when a segment that is sent now arrives, or `None` if it is lost."""
+        if target.host in self.silent or not self.blocked.isdisjoint((source.host, target.host)):
+            return None
+        arrivals = self._medium.carry(source, target, SEGMENT_BYTES, self._clock(), rng)
+        return arrivals[0] if arrivals else None
+
     def _transmit(
         self,
         source: Address,
@@ -95,11 +102,9 @@ class Tcp:
         lost: Action | None,
         rto: float,
     ) -> None:
-        now, arrivals = self._clock(), NOWHERE
-        if target.host not in self.silent and self.blocked.isdisjoint((source.host, target.host)):
-            arrivals = self._medium.carry(source, target, SEGMENT_BYTES, now, rng)
-        if arrivals:
-            self._schedule(arrivals[0], source, arrived)
+        now, arrival = self._clock(), self.arrival_time(source, target, rng)
+        if arrival is not None:
+            self._schedule(arrival, source, arrived)
         elif rto <= MAX_RTO:
             self._schedule(
                 now + rto, source, lambda: self._transmit(source, target, rng, arrived, lost, 2 * rto)

@@ -338,6 +338,8 @@ class SimulatedNetwork:
             self._udp.paused.difference_update(hosts)
             for host in hosts:
                 self._tcp_stack.thaw(host)
+                if silent:
+                    self._tcp_stack.power_off(host)
         if silent:
             self._udp.silent.update(hosts)
 

@@ -1,9 +1,10 @@
-"""What the hosts' kernels share for simulated sockets: bound ports, and the delivery of segments."""
+"""What the hosts' kernels share for simulated sockets: bound ports, timers, and the state of each machine."""
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import partial
 from random import Random
 from typing import Any
 
@@ -33,9 +34,10 @@ class TcpStack:
         """The ports on which any program has listened."""
         self.attempts: Counter[int] = Counter()
         """The number of connections begun, by destination port."""
+        self._power_losses: Counter[str] = Counter()
         self._udp = udp
         self._frozen: dict[str, list[Action]] = {}
-        """The arrivals that wait at each paused machine."""
+        """The arrivals and timers that wait at each paused machine."""
         self._ports_tried: Counter[str] = Counter()
         self._connections: Counter[str] = Counter()
 
@@ -75,32 +77,49 @@ class TcpStack:
         number = Address(host, self._connections[host])
         return self._udp.random_numbers("client", number), self._udp.random_numbers("server", number)
 
-    def send(self, source: Address, target: str, rng: Random, arrived: Action, lost: Action) -> None:
-        """Send a segment to a host, with retransmission. `source` orders simultaneous arrivals."""
-
-        def on_arrival() -> None:
-            if target in self._frozen:
-                self._frozen[target].append(on_arrival)
-            elif target in self._udp.silent and target != source.host:  # the machine went down meanwhile
-                self.send(source, target, rng, arrived, lost)
-            else:
-                arrived()
-
-        self._udp.start()
+    def arrival_time(self, source: Address, target: str, rng: Random) -> float | None:
+        """Return when a segment that is sent now reaches a host, or `None` if it is lost."""
         if target == source.host:
-            self._udp.call_at(trio.current_time() + LOOPBACK_DELAY, source, on_arrival)
+            return trio.current_time() + LOOPBACK_DELAY
+        return self._udp.tcp.arrival_time(source, Address(target, 0), rng)
+
+    def call_at(self, time: float, source: Address, action: Action) -> None:
+        """Call a function at a virtual time. `source` orders simultaneous calls."""
+        self._udp.start()
+        self._udp.call_at(time, source, action)
+
+    def power_off(self, host: str) -> None:
+        """Make a machine forget its connections, including those of processes that have exited."""
+        self._power_losses[host] += 1
+
+    def watch_power(self, host: str) -> Callable[[], bool]:
+        """Return a function that tells whether a machine has gone down since this call."""
+        before = self._power_losses[host]
+        return lambda: self._power_losses[host] != before
+
+    def is_down(self, host: str) -> bool:
+        """Return whether a machine answers nothing."""
+        return host in self._udp.silent
+
+    def is_frozen(self, host: str) -> bool:
+        """Return whether a machine is paused."""
+        return host in self._frozen
+
+    def when_running(self, host: str, action: Action) -> None:
+        """Call a function of a host's kernel: now, or when the machine is no longer paused."""
+        if host in self._frozen:
+            self._frozen[host].append(action)
         else:
-            self._udp.tcp.send(source, Address(target, 0), rng, on_arrival, lost)
+            action()
 
     def freeze(self, host: str) -> None:
-        """Queue the segments for a host, as a hypervisor does for a paused machine."""
+        """Queue the segments for a host, as a hypervisor does for a paused machine, and halt its timers."""
         self._frozen.setdefault(host, [])
 
     def thaw(self, host: str) -> None:
-        """Deliver the segments that waited for a host."""
-        for on_arrival in self._frozen.pop(host, ()):
-            self._udp.start()
-            self._udp.call_at(trio.current_time(), Address(host, 0), on_arrival)
+        """Deliver the segments that waited for a host, and run its timers that are overdue."""
+        for action in self._frozen.pop(host, ()):
+            self.call_at(trio.current_time(), Address(host, 0), partial(self.when_running, host, action))
 
     def warnings(self) -> Iterator[str]:
         """Describe what programs kept trying to reach, although it was never there."""

@@ -1,7 +1,7 @@
 """A non-blocking TCP socket without a kernel object, which fails as Linux's does.
 
-asyncio's own transports, servers and TLS run on it unchanged, and so do trio's streams. Each write is one
-segment, which is delayed, lost and retransmitted as a whole.
+asyncio's own transports, servers and TLS run on it unchanged, and so do trio's streams. The socket
+binds, listens and connects. After the handshake, a `Connection` carries its data.
 """
 
 from __future__ import annotations
@@ -13,8 +13,6 @@ import threading
 from collections import deque
 from collections.abc import Callable, Iterable
 from functools import cache, partial
-from itertools import count
-from random import Random
 from typing import Any, NamedTuple, NoReturn
 
 import trio
@@ -24,21 +22,27 @@ from gossipgroups.testing.connections import Action
 from gossipgroups.testing.hosts import ANY, LOOPBACK
 from gossipgroups.testing.process import Process
 from gossipgroups.testing.real_sockets import refuse
+from gossipgroups.testing.streams.connection import Connection, Owner
+from gossipgroups.testing.streams.options import (
+    DEFER_ACCEPT,
+    KEEPALIVE,
+    KEEPALIVE_IDLE,
+    REUSE_ADDRESS,
+    REUSE_PORT,
+    SYN_COUNT,
+    Options,
+    os_error,
+)
+from gossipgroups.testing.streams.path import Path
 from gossipgroups.testing.streams.stack import TcpStack
+from gossipgroups.testing.threads.turns import here
 
-WINDOW = 1 << 20
-"""Bytes that a socket can send before its peer reads them."""
+UNANSWERED_TIMEOUT = 600.0
+"""Seconds after which a client that still waits for a server in a thread ends the test, which would hang."""
 UNSUPPORTED = (
     *("detach", "dup", "makefile", "sendfile", "sendto"),
     *("recvfrom", "recvfrom_into", "recvmsg", "recvmsg_into"),
 )
-_REUSE_ADDRESS, _LINGER = (socket.SOL_SOCKET, socket.SO_REUSEADDR), (socket.SOL_SOCKET, socket.SO_LINGER)
-_REUSE_PORT = (socket.SOL_SOCKET, getattr(socket, "SO_REUSEPORT", -1))
-
-
-def os_error(code: int) -> OSError:
-    """Return the exception for an error number."""
-    return OSError(code, os.strerror(code))
 
 
 @cache
@@ -64,12 +68,11 @@ class Descriptor(int):
         return self.socket is getattr(other, "socket", None)
 
 
-class _Path(NamedTuple):
-    """One direction of a connection. `source` has the sender's host, and the client's port."""
+class _Attempt(NamedTuple):
+    """The paths of a connection whose handshake is under way."""
 
-    source: Address
-    target: str
-    rng: Random
+    outward: Path
+    inward: Path
 
 
 class Socket(socket.socket):
@@ -84,26 +87,23 @@ class Socket(socket.socket):
         """Initialise the socket for a process, and return it."""
         self.process = process
         self._stack: TcpStack = process.network._tcp_stack
-        self.on_change: Callable[[], object] = lambda: None
+        self.on_change: Callable[[], object] = _ignore
         self.name = self._peer_name = Address(ANY, 0)
         self.is_closed = self.did_shut_down = False
         self._timeout: float | None = None
-        self._options: dict[tuple[int, int], Any] = {}
+        self._options = Options()
         self._backlog: deque[Socket] | None = None
         """Set while listening."""
+        self._is_polled_by_thread = self._is_inheritable = False
         self._listener: Socket | None = None
         """Of an incoming connection, until the end of the handshake."""
-        self._peer: Socket | None = None
-        self._paths: tuple[_Path, _Path]
-        """To the peer, and back."""
-        self._is_client = self._is_connecting = self._is_broken = self._has_ended = False
+        self._attempt: _Attempt | None = None
+        """Set while connecting."""
+        self._connection: Connection | None = None
+        self._is_client = self._is_broken = False
         self._error = 0
         """Reported once."""
-        self._received = bytearray()
-        self._early: dict[int, bytes] = {}
-        """Segments that wait for an earlier one, by number. An empty one ends the stream."""
-        self._numbers, self._next_number, self._unread = count(), 0, 0
-        self._unanswered_since: float | None = None
+        self._has_lost_power = self._stack.watch_power(process.host)
         process.at_exit[self.close] = None
         return self
 
@@ -117,19 +117,19 @@ class Socket(socket.socket):
         """Return whether a write, or else a read or `accept`, would not block."""
         if self._backlog is not None and not self.is_closed:
             return not to_write and bool(self._backlog)
-        if self._is_broken or self.is_closed or self._peer is None:
-            return self.is_closed or not self._is_connecting
-        return (
-            self._unread < WINDOW or self.did_shut_down
-            if to_write
-            else self._has_ended or bool(self._received)
-        )
+        if self._is_broken or self.is_closed or self._connection is None:
+            return self.is_closed or self._attempt is None
+        if to_write:
+            return self._connection.outgoing.is_writable or self.did_shut_down
+        return self._connection.has_ended or bool(self._connection.received)
 
     # The methods of `socket.socket`.
 
     def fileno(self) -> int:
         if self.is_closed:
             return -1
+        if threading.current_thread() is not self.process.thread:
+            self._is_polled_by_thread = True
         descriptor = Descriptor(_readable_and_idle()[not self.is_ready(to_write=False)])
         descriptor.socket = self
         return descriptor
@@ -143,11 +143,16 @@ class Socket(socket.socket):
     def gettimeout(self) -> float | None:
         return self._timeout
 
+    def get_inheritable(self) -> bool:
+        return self._is_inheritable
+
     def set_inheritable(self, inheritable: bool) -> None:
-        pass
+        self._is_inheritable = bool(inheritable)
 
     def setsockopt(self, level: int, option: int, value: Any, size: int = 0, /) -> None:
-        self._options[level, option] = value
+        self._options.set((level, option), value)
+        if self._connection is not None and (level, option) in (KEEPALIVE, KEEPALIVE_IDLE):
+            self._connection.restart_keepalive()
 
     def getsockopt(self, level: int, option: int, size: int = 0, /) -> Any:
         if (level, option) == (socket.SOL_SOCKET, socket.SO_ERROR):
@@ -156,7 +161,7 @@ class Socket(socket.socket):
         fixed = {socket.SO_ACCEPTCONN: int(self._backlog is not None), socket.SO_TYPE: self.type}
         if level == socket.SOL_SOCKET and option in fixed:
             return fixed[option]
-        return self._options.get((level, option), bytes(size) or 0)
+        return self._options.get((level, option), size)
 
     def getsockname(self) -> Any:
         self._check_open()
@@ -180,7 +185,7 @@ class Socket(socket.socket):
 
     def listen(self, backlog: int = 0, /) -> None:
         self._check_open()
-        if self._peer is not None or self._is_connecting:
+        if self._connection is not None or self._attempt is not None:
             raise os_error(errno.EINVAL)
         if not self.name.port:
             self.bind((ANY, 0))
@@ -200,8 +205,10 @@ class Socket(socket.socket):
 
     def connect_ex(self, address: Any, /) -> int:
         self._check_usable()
-        if self._is_connecting or self._peer is not None or self._backlog is not None:
-            return errno.EALREADY if self._is_connecting else errno.EISCONN
+        if self._attempt is not None:
+            return errno.EALREADY
+        if self._connection is not None or self._backlog is not None:
+            return errno.EISCONN
         stack, own, (host, port) = self._stack, self.process.host, _resolve(address)
         self._peer_name = Address(LOOPBACK if host == ANY else host, port)
         is_loopback = stack.is_loopback(self._peer_name.host)
@@ -211,13 +218,13 @@ class Socket(socket.socket):
         elif self.name.host == ANY:
             self.name = Address(source, self.name.port)
         outward, inward = stack.new_rngs(own)
-        self._paths = (
-            _Path(Address(own, self.name.port), other, outward),
-            _Path(Address(other, self.name.port), own, inward),
+        self._attempt = _Attempt(
+            Path(stack, Address(own, self.name.port), other, outward),
+            Path(stack, Address(other, self.name.port), own, inward),
         )
-        self._is_client, self._is_connecting, self._is_broken = True, True, False
+        self._is_client, self._is_broken = True, False
         stack.attempts[port] += 1
-        self._transmit(self._on_syn)
+        self._send_syn(self._attempt)
         return errno.EINPROGRESS
 
     def send(self, data: Any, flags: int = 0, /) -> int:
@@ -225,13 +232,9 @@ class Socket(socket.socket):
         self._raise_error()
         if not self.is_ready(to_write=True):
             raise os_error(errno.EAGAIN)
-        if self._peer is None or self._is_broken or self.did_shut_down:
+        if self._connection is None or self._is_broken or self.did_shut_down:
             raise os_error(errno.EPIPE)
-        if segment := bytes(memoryview(data).cast("B")[: WINDOW - self._unread]):
-            self._unread += len(segment)
-            self._unanswered_since = trio.current_time()
-            self._transmit(partial(self._peer._on_segment, next(self._numbers), segment))
-        return len(segment)
+        return self._connection.write(memoryview(data).cast("B"))
 
     def sendall(self, data: Any, flags: int = 0, /) -> None:
         if self.send(data) < memoryview(data).nbytes:
@@ -244,16 +247,14 @@ class Socket(socket.socket):
         self._check_usable()
         if not self.is_ready(to_write=False):
             raise os_error(errno.EAGAIN)
-        if not (self._received or self._has_ended):
+        connection = self._connection
+        if connection is None or not (connection.received or connection.has_ended):
             self._raise_error()
-        if self._peer is None:
+        if connection is None:
             raise os_error(errno.ENOTCONN)
-        data = bytes(self._received[:size])
+        data = bytes(connection.received[:size])
         if not flags & socket.MSG_PEEK:
-            del self._received[:size]
-            was_full, self._peer._unread = self._peer._unread >= WINDOW, self._peer._unread - len(data)
-            if was_full:
-                self._peer.on_change()
+            connection.consume(size)
         return data
 
     def recv_into(self, buffer: Any, nbytes: int = 0, flags: int = 0) -> int:
@@ -263,10 +264,12 @@ class Socket(socket.socket):
         return len(data)
 
     def shutdown(self, how: int, /) -> None:
-        self._check_connected()
-        self._has_ended |= how != socket.SHUT_WR
+        connection = self._check_connected()
+        if how != socket.SHUT_WR:
+            connection.has_ended = True
         if how != socket.SHUT_RD:
-            self._send_fin()
+            self.did_shut_down = True
+            connection.shut_down()
         self.on_change()
 
     def close(self) -> None:
@@ -274,29 +277,26 @@ class Socket(socket.socket):
             return
         self._note_impatience()
         self._release()
-        linger = memoryview(self._options.get(_LINGER, bytes(8))).cast("i")
-        if self._peer is not None and (self._received or (linger[0] and not linger[1])):
-            self._transmit(partial(self._peer._fail, errno.ECONNRESET))
-        else:
-            self._send_fin()
+        if self._connection is not None:
+            self._connection.close()
         for waiting in self._backlog or ():
-            waiting._received += b"."  # Linux resets these too
-            waiting.close()
+            waiting._abort()
         self.on_change()
 
     def _check_open(self) -> None:
         if self.is_closed or not self.process.is_alive:
             raise os_error(errno.EBADF)
 
-    def _check_connected(self) -> None:
+    def _check_connected(self) -> Connection:
         self._check_open()
-        if self._peer is None or self._is_broken:
+        if self._connection is None or self._is_broken:
             raise os_error(errno.ENOTCONN)
+        return self._connection
 
     def _check_usable(self) -> None:
         self._check_open()
         if self._timeout != 0 or threading.current_thread() is not self.process.thread:
-            refuse("cannot simulate a blocking socket, or one in a thread; use an async client, or mock it")
+            refuse("cannot simulate a blocking socket, or one in a thread; use an async library, or mock it")
 
     def _check_free(self, name: Address) -> None:
         """Apply the rules of socket(7) for sharing a port."""
@@ -310,8 +310,8 @@ class Socket(socket.socket):
             raise os_error(errno.EADDRINUSE)
 
     def _may_share(self, other: Socket) -> bool:
-        options = [_REUSE_PORT] if other._backlog is not None else [_REUSE_PORT, _REUSE_ADDRESS]
-        return any(self._options.get(option) and other._options.get(option) for option in options)
+        options = [REUSE_PORT] if other._backlog is not None else [REUSE_PORT, REUSE_ADDRESS]
+        return any(self._options[option] and other._options[option] for option in options)
 
     def _raise_error(self) -> None:
         if error := self.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
@@ -324,8 +324,10 @@ class Socket(socket.socket):
 
     def _note_impatience(self) -> None:
         """Record a probable timeout of the program, which only it knows about."""
-        since = self._unanswered_since if trio.lowlevel.in_trio_run() and not self._is_broken else None
-        if self._is_connecting:
+        since = None
+        if self._connection is not None and not self._is_broken and trio.lowlevel.in_trio_run():
+            since = self._connection.unanswered_since
+        if self._attempt is not None:
             self._note("was closed before it was established")
         elif since is not None and (waited := trio.current_time() - since) > 0:
             self._note(f"was closed after {waited:.1f} s without a reply")
@@ -333,75 +335,121 @@ class Socket(socket.socket):
     # The kernel's part, which continues while the process is busy, and after it has exited.
 
     def _release(self) -> None:
-        self.is_closed = True
+        self.is_closed, self._attempt = True, None
         del self.process.at_exit[self.close]
         if self in (sharing := self._stack.bound.get(self.name.port, [])):
             sharing.remove(self)
             if not sharing:
                 del self._stack.bound[self.name.port]
 
-    def _transmit(self, arrived: Action, *, back: bool = False) -> None:
-        """Send a segment to the peer's host or, if `back`, from that host's kernel to this socket."""
+    def _abort(self) -> None:
+        """Reset an incoming connection that the program will never accept."""
+        if not self.is_closed:
+            self._release()
+        if self._connection is not None:
+            self._connection.reset()
 
-        def on_arrival() -> None:
-            if not (self.process.is_silent or self._is_broken):
-                arrived()
+    def _is_forgotten(self) -> bool:
+        return self.process.is_silent or self._has_lost_power()
 
-        if trio.lowlevel.in_trio_run():
-            self._stack.send(*self._paths[back], on_arrival, partial(self._fail, errno.ETIMEDOUT))
+    def _send_syn(self, attempt: _Attempt) -> None:
+        limits = [self._options.user_timeout] if self._options.user_timeout else []
+        if self._options.is_set(
+            SYN_COUNT
+        ):  # Linux waits a second for the first reply, and then twice as long
+            limits.append(2 ** (self._options[SYN_COUNT] + 1) - 1)
+        if limits:
+            attempt.outward.call_later(min(limits), partial(self._fail_attempt, attempt, errno.ETIMEDOUT))
+        self._send_handshake(attempt, attempt.outward, partial(self._on_syn, attempt))
 
-    def _send_fin(self) -> None:
-        if self._peer is not None and not self.did_shut_down:
-            self.did_shut_down = True
-            self._transmit(partial(self._peer._on_segment, next(self._numbers), b""))
+    def _send_handshake(self, attempt: _Attempt, path: Path, arrived: Action) -> None:
+        given_up = partial(self._fail_attempt, attempt, errno.ETIMEDOUT)
+        path.send_handshake(arrived, given_up, is_wanted=lambda: self._attempt is attempt)
 
-    def _on_syn(self) -> None:
-        host = self._paths[0].target
+    def _fail_attempt(self, attempt: _Attempt, code: int) -> None:
+        if self._attempt is attempt:
+            self._fail(code)
+
+    def _on_syn(self, attempt: _Attempt) -> None:
+        host = attempt.outward.target
         bound = self._stack.sockets_at(host, self._peer_name)
         if listeners := [other for other in bound if other._backlog is not None]:
-            self._transmit(partial(self._on_syn_ack, listeners[self.name.port % len(listeners)]), back=True)
+            reply = partial(self._on_syn_ack, attempt, listeners[self.name.port % len(listeners)])
         else:
             exists = host == self.process.host or self._stack.hosts.is_simulated(host)
-            self._transmit(
-                partial(self._fail, errno.ECONNREFUSED if exists else errno.EHOSTUNREACH), back=True
-            )
+            reply = partial(self._fail_attempt, attempt, errno.ECONNREFUSED if exists else errno.EHOSTUNREACH)
+        self._send_handshake(attempt, attempt.inward, reply)
 
-    def _on_syn_ack(self, listener: Socket) -> None:
-        if self.is_closed:
+    def _on_syn_ack(self, attempt: _Attempt, listener: Socket) -> None:
+        if self._attempt is not attempt:
             return
+        self._attempt = None
         peer = Socket().open(listener.process)
-        self._peer, self._is_connecting = peer, False
-        peer._peer, peer._listener, peer._paths = self, listener, (self._paths[1], self._paths[0])
+        peer._listener, peer._options = listener, Options(inherited=listener._options)
         peer.name, peer._peer_name = self._peer_name, self.name
-        self._transmit(partial(peer._on_segment, None, b""))
+        client, server = self._establish(attempt.outward, peer), peer._establish(attempt.inward, self)
+        client.peer, server.peer = server, client
+        attempt.outward.send_handshake(
+            partial(peer._on_last_ack, attempt.inward),
+            given_up=lambda: None,
+            is_wanted=lambda: peer._listener is not None and not self._is_forgotten(),
+        )
+        if listener._is_polled_by_thread and listener.on_change is _ignore:
+            self._report_server_in_thread(listener, attempt.outward)
         self.on_change()
 
-    def _on_segment(self, number: int | None, data: bytes) -> None:
-        """Receive data, the end of the stream or, without a number, the last segment of the handshake."""
+    def _report_server_in_thread(self, listener: Socket, path: Path) -> None:
+        """Only warn at first, because a test can be sound although its scrapes of an endpoint time out."""
+        host = self._stack.hosts.name_of(listener.process.host)
+        problem = (
+            f"the server on {host}:{listener.name.port} runs in a thread, as http.server does, so it cannot "
+            "answer simulated connections; use an async server, or mock the calls to it"
+        )
+
+        def end_hang() -> None:
+            if here.run is not None and not (self.is_closed or self._is_broken or listener.is_closed):
+                here.run.abort(problem)
+
+        self.process.note(problem)
+        if here.run is not None:
+            here.run.warnings[problem] = None
+        path.call_later(UNANSWERED_TIMEOUT, end_hang)
+
+    def _establish(self, path: Path, peer: Socket) -> Connection:
+        owner = Owner(self._on_segment, self._fail, self._is_forgotten)
+        self._connection = Connection(path, self._options, peer._options, owner)
+        return self._connection
+
+    def _on_last_ack(self, path: Path) -> None:
+        if self._listener is not None and (seconds := self._listener._options[DEFER_ACCEPT]) > 0:
+            path.call_later(seconds, self._join_backlog)
+        else:
+            self._join_backlog()
+
+    def _on_segment(self) -> None:
+        self._join_backlog()  # any segment completes the handshake
+        self.on_change()
+
+    def _join_backlog(self) -> None:
         listener, self._listener = self._listener, None
-        if listener is not None and not listener.is_closed and listener._backlog is not None:
+        if listener is None:
+            return
+        if listener.is_closed or listener._backlog is None:
+            self._abort()
+        else:
             listener._backlog.append(self)
             listener.on_change()
-        elif listener is not None and not self.is_closed:
-            self._release()
-        if self.is_closed or self._is_broken:
-            if (data or listener is not None) and self._peer is not None:
-                self._peer._transmit(partial(self._peer._fail, errno.ECONNRESET), back=True)
-        elif number is not None:
-            self._early[number] = data
-            while (segment := self._early.pop(self._next_number, None)) is not None:
-                self._next_number += 1
-                self._received += segment
-                self._has_ended |= not segment
-                self._unanswered_since = None if segment else self._unanswered_since
-            self.on_change()
 
     def _fail(self, code: int) -> None:
-        if not self._is_broken:
-            self._error = errno.EPIPE if code == errno.ECONNRESET and self._has_ended else code
-            self._is_broken, self._is_connecting = True, False
-            self._note(f"failed: {os.strerror(self._error)}")
-            self.on_change()
+        has_ended = self._connection is not None and self._connection.has_ended
+        self._error = errno.EPIPE if code == errno.ECONNRESET and has_ended else code
+        self._is_broken, self._attempt = True, None
+        self._note(f"failed: {os.strerror(self._error)}")
+        self.on_change()
+
+
+def _ignore() -> None:
+    """Stand in for the event loop of a socket that none has watched."""
 
 
 def _resolve(address: Any) -> Address:

@@ -10,10 +10,11 @@ from typing import Any, Self
 
 import trio
 
-from gossipgroups.testing.streams.tcp_socket import UNSUPPORTED, Socket, os_error
+from gossipgroups.testing.streams.options import os_error
+from gossipgroups.testing.streams.tcp_socket import UNSUPPORTED, Socket
 
 _SYNCHRONOUS = (
-    *("close", "fileno", "getpeername", "getsockname", "getsockopt"),
+    *("close", "fileno", "get_inheritable", "getpeername", "getsockname", "getsockopt"),
     *("listen", "set_inheritable", "setsockopt", "shutdown"),
 )
 
@@ -29,6 +30,9 @@ class TrioSocket(trio.socket.SocketType):
         sock.setblocking(False)
         for name in (*_SYNCHRONOUS, *UNSUPPORTED):
             setattr(self, name, getattr(sock, name))
+
+    def __repr__(self) -> str:
+        return repr(self._sock)
 
     def __enter__(self) -> Self:
         return self

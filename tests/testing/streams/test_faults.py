@@ -4,14 +4,18 @@ import asyncio
 import contextlib
 import datetime
 import gc
+import http.server
 import os
 import random
 import signal
 import socket
 import ssl
 import sys
+import threading
+import time
 import types
 
+import anyio.to_thread
 import pytest
 import trio
 from cryptography import x509
@@ -22,8 +26,10 @@ from gossipgroups import InvalidValue, MemberLeftGroup, get_coordinator
 from gossipgroups.testing import (
     BadLines,
     Busy,
+    Constant,
     Crash,
     Heal,
+    Line,
     NotSimulated,
     Partition,
     Pause,
@@ -31,15 +37,22 @@ from gossipgroups.testing import (
     Schedule,
     SimulatedNetwork,
     Start,
+    Step,
     Stop,
     Wait,
     history_of,
 )
 from gossipgroups.testing.history import Note
+from gossipgroups.testing.real_threads import TASKS
 from gossipgroups.testing.streams import internals
 
 HOSTS = ("server", "client")
 ISOLATE = Partition(frozenset({"server"}))
+
+
+class SlowLinks(Step):
+    def take(self, cluster):
+        cluster.network.line = Line(latency=Constant(1))
 
 
 async def echo(reader, writer):
@@ -160,6 +173,21 @@ def test_call_ends_when_the_fault_allows(steps, expected, earliest, latest):
     result, ended = play(client, *steps)
     assert result.startswith(expected)
     assert earliest <= ended <= latest
+
+
+@pytest.mark.parametrize("fault", [Crash("server"), Stop("server")])
+def test_exit_truncates_a_reply_that_the_kernel_has_not_taken(fault):
+    async def handle(reader, writer):
+        writer.write(bytes(500_000))
+        await writer.drain()
+
+    async def client():
+        reader, writer = await asyncio.open_connection("server", 80)
+        with contextlib.closing(writer):
+            return len(await reader.read())
+
+    assert play(client, SlowLinks(), Wait(30), handle=handle) == 500_000
+    assert 0 < play(client, SlowLinks(), Wait(4), fault, handle=handle) < 500_000
 
 
 def test_rebooted_machine_resets_old_connections():
@@ -301,6 +329,7 @@ async def use_grpc():
             "UDP bind",
         ),
         (with_socket(lambda sock: trio.lowlevel.wait_readable(sock)), "wait_readable"),  # noqa: PLW0108, ASYNC105
+        (with_socket(lambda sock: sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, 9)), "SO_RCVLOWAT"),
         (wait_for_a_pipe, "a pipe"),
         (use_grpc, "grpcio"),
     ],
@@ -329,6 +358,74 @@ def test_changed_internals_are_refused(monkeypatch):
     monkeypatch.delattr(internals.BaseSelectorEventLoop, "_add_reader")
     with pytest.raises(InvalidValue, match="no _add_reader"):
         SimulatedNetwork(sockets=True)
+
+
+# Threads.
+
+needs_proc = pytest.mark.skipif(not TASKS.exists(), reason="the simulation waits for threads only on Linux")
+
+
+def play_with_endpoint(client, within=10):
+    """Run `http.server` in a thread, as prometheus_client does."""
+    endpoints = []
+
+    async def program(host):
+        if host == "server":
+            endpoints.append(http.server.HTTPServer(("0.0.0.0", 80), http.server.BaseHTTPRequestHandler))
+            threading.Thread(target=endpoints[0].serve_forever, args=[0.05], daemon=True).start()
+        else:
+            await asyncio.sleep(1)
+            await client()
+        await asyncio.Event().wait()
+
+    try:
+        Schedule(HOSTS).play(program, backend="asyncio", sockets=True, within=within)
+    finally:
+        endpoints[0].shutdown()
+
+
+@needs_proc
+def test_server_in_a_thread_is_reported_only_if_it_is_called():
+    play_with_endpoint(lambda: asyncio.sleep(0))
+    with pytest.warns(RuntimeWarning, match="the server on server:80 runs in a thread"):
+        play_with_endpoint(lambda: outcome(ping(), 2), within=1000)
+
+
+@needs_proc
+def test_endless_wait_for_a_server_in_a_thread_is_refused():
+    with pytest.raises(NotSimulated, match="runs in a thread"):
+        play_with_endpoint(ping, within=1000)
+
+
+@needs_proc
+def test_listener_that_a_thread_has_inspected_causes_no_warning():
+    async def client():
+        async with await asyncio.start_server(lambda _, writer: writer.close(), None, 81) as server:
+            await asyncio.to_thread(server.sockets[0].fileno)
+            return await outcome(ping("localhost", 81))
+
+    assert play(client) in (b"", "Connection reset by peer")
+
+
+@needs_proc
+def test_sync_route_runs_in_every_schedule_whatever_anyio_did_before():
+    async def client():
+        return [await anyio.to_thread.run_sync(time.monotonic) for _ in range(2)]
+
+    workers = []
+    for _ in range(2):
+        workers.append(asyncio.run(anyio.to_thread.run_sync(threading.current_thread)))
+        assert play(client) == [5.5, 5.5]
+    worker = play(lambda: anyio.to_thread.run_sync(threading.current_thread))
+    worker.join(10)
+    assert not worker.is_alive()
+    assert worker not in workers
+
+
+@needs_proc
+def test_advice_for_a_thread_with_a_timer_suits_simulated_sockets():
+    with pytest.warns(RuntimeWarning, match="waits in real time; mock it, or do its work in an async task"):
+        play(lambda: asyncio.to_thread(time.sleep, 0.001))
 
 
 # Signals.

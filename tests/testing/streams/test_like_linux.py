@@ -232,3 +232,69 @@ def test_asyncio_streams_carry_more_than_their_buffers(run, tmp_path):
             await asyncio.open_connection(*address)
 
     run(program, in_asyncio=True)
+
+
+def test_large_write_to_the_same_host_arrives_whole(run):
+    async def program():
+        async with pair() as (client, server):
+            assert await client.send(bytes(20_000)) == len(await server.recv(65536)) == 20_000
+
+    run(program)
+
+
+def test_socket_describes_itself(run):
+    async def program():
+        async with pair() as (client, _):
+            assert str(client.getsockname()[1]) in repr(client)
+            assert not client.get_inheritable()
+            client.set_inheritable(True)
+            assert client.get_inheritable()
+
+    run(program)
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "stored"),
+    [
+        ("SO_SNDBUF", 10_000, 20_000),
+        ("SO_RCVBUF", struct.pack("i", 10_000), 20_000),
+        ("SO_KEEPALIVE", True, 1),
+        ("TCP_KEEPIDLE", 30, 30),
+        ("TCP_NODELAY", 1, 1),
+        ("SO_RCVLOWAT", 1, 1),
+        ("TCP_KEEPIDLE", 0, None),
+        ("TCP_KEEPINTVL", 0, None),
+        ("TCP_KEEPCNT", 128, None),
+        ("TCP_USER_TIMEOUT", -1, None),
+        ("TCP_MAXSEG", 1, None),
+        ("SO_KEEPALIVE", b"\1", None),
+        ("SO_LINGER", 1, None),
+    ],
+)
+def test_option_is_stored_or_rejected(run, name, value, stored):
+    option = socket.SOL_SOCKET if name.startswith("SO_") else socket.IPPROTO_TCP, getattr(socket, name)
+
+    async def program():
+        with (
+            socket.socket() as sock,
+            fails_with(errno.EINVAL) if stored is None else contextlib.nullcontext(),
+        ):
+            sock.setsockopt(*option, value)
+            assert sock.getsockopt(*option) == stored
+            assert sock.getsockopt(*option, 4) == struct.pack("i", stored)
+
+    run(program)
+
+
+def test_deferred_connection_is_accepted_with_its_first_data(run):
+    async def program():
+        async with listening() as listener:
+            listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, 10 * int(LIMIT))
+            with trio.socket.socket() as client:
+                await client.connect(listener.getsockname())
+                await trio.sleep(0.05)
+                assert not listener.is_readable()
+                await client.send(b"x")
+                (await listener.accept())[0].close()
+
+    run(program)
