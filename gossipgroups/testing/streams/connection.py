@@ -88,12 +88,12 @@ class Connection:
 
     # For the socket.
 
-    def write(self, data: memoryview) -> int:
-        """Send as much as the buffer takes, and return the number of bytes."""
-        if size := self.outgoing.write(data):
+    def write(self, data: bytes) -> None:
+        """Send bytes for which the buffer has room."""
+        self.outgoing.write(data)
+        if data:
             self.unanswered_since = trio.current_time()
             self._flush()
-        return size
 
     def consume(self, size: int) -> None:
         """Drop bytes that the program has read, and tell the peer if its window has grown by much."""
@@ -156,7 +156,9 @@ class Connection:
         self._window_end = self._free_until()
         data, is_last = self.outgoing.segment(start, end)
         segment = Segment(start, data, is_last, self._expected, self._window_end, wants_reply)
-        self._path.send(partial(self.peer._on_segment, segment), self._on_loss, gap=gap)
+        self._path.send(
+            partial(self.peer._on_segment, segment), self._on_loss, gap=gap, may_be_overtaken=not wants_reply
+        )
 
     def _send_empty(self, *, wants_reply: bool = False) -> None:
         self._send(self.outgoing.sent, self.outgoing.sent, wants_reply=wants_reply)

@@ -7,11 +7,12 @@ Each option that changes whether a call succeeds, fails or blocks is simulated o
 from __future__ import annotations
 
 import errno
+import operator
 import os
 import socket
 import struct
 import sys
-from typing import NamedTuple
+from typing import NamedTuple, SupportsIndex
 
 from gossipgroups.testing.real_sockets import refuse
 
@@ -134,9 +135,9 @@ class Options:
         is_on, seconds = struct.unpack_from("ii", linger)
         return bool(is_on) and not seconds
 
-    def set(self, key: Key, given: int | bytes | None) -> None:
+    def set(self, key: Key, given: SupportsIndex | bytes | None) -> None:
         """Act as `setsockopt`. Raises `OSError` for an invalid value."""
-        value = int(given) if isinstance(given, int) else bytes(given or b"")
+        value = operator.index(given) if isinstance(given, SupportsIndex) else bytes(given or b"")
         if key in _REFUSED and _as_integer(value) not in _REFUSED[key].neutral:
             refuse(f"cannot simulate the socket option {_REFUSED[key].name}; leave it unset in the test")
         if key == LINGER and (isinstance(value, int) or len(value) < struct.calcsize("ii")):

@@ -25,10 +25,13 @@ class Path:
         self._stack = stack
         self._last_arrival = 0.0
 
-    def send(self, arrived: Action, unanswered: Action, *, gap: float = 0.0) -> None:
+    def send(
+        self, arrived: Action, unanswered: Action, *, gap: float = 0.0, may_be_overtaken: bool = False
+    ) -> None:
         """Send a segment once. It arrives at least `gap` seconds after the previous one.
 
-        `unanswered` is called if the segment is lost, or has to wait at a paused machine.
+        `unanswered` is called if the segment is lost, or has to wait at a paused machine. A bare
+        acknowledgement `may_be_overtaken`, or its jitter would add to the latency of the reply behind it.
         """
         if not trio.lowlevel.in_trio_run():
             return
@@ -47,9 +50,11 @@ class Path:
         arrival = self._stack.arrival_time(self.source, self.target, self.rng)
         if arrival is None:
             unanswered()
-        else:
-            self._last_arrival = max(arrival, self._last_arrival + gap)
-            self._stack.call_at(self._last_arrival, self.source, on_arrival)
+            return
+        arrival = max(arrival, self._last_arrival + gap)
+        if not may_be_overtaken:
+            self._last_arrival = arrival
+        self._stack.call_at(arrival, self.source, on_arrival)
 
     def send_handshake(
         self, arrived: Action, given_up: Action, is_wanted: Callable[[], bool], delay: float = INITIAL_RTO

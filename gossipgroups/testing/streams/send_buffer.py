@@ -56,13 +56,10 @@ class SendBuffer:
         is_fixed = self._options.is_set(SEND_BUFFER_SIZE)
         return self._options[SEND_BUFFER_SIZE] if is_fixed else self._tuned_size
 
-    def write(self, data: memoryview) -> int:
-        """Append as much as fits, and return the number of bytes."""
-        taken = data[: max(0, self._size - len(self._data))]
-        self._data += taken
-        self._written += len(taken)
-        self.is_full = len(self._data) >= self._size
-        return len(taken)
+    @property
+    def room(self) -> int:
+        """The number of bytes that a write may have."""
+        return max(0, self._size - len(self._data))
 
     @property
     def is_writable(self) -> bool:
@@ -71,8 +68,16 @@ class SendBuffer:
         has_too_much_unsent = 0 < limit <= self._written - self.sent
         return not (self.is_full or has_too_much_unsent)
 
+    def write(self, data: bytes) -> None:
+        """Append bytes for which there is room."""
+        self._data += data
+        self._written += len(data)
+        self.is_full = not self.room
+
     def on_acknowledgement(self, position: int, window_end: int) -> None:
         """Drop what the peer has received. A well-used buffer grows by as much as the peer has read."""
+        if position < self.acknowledged or window_end < self._window_end:
+            return  # a later segment has overtaken this one
         if len(self._data) > self._tuned_size // 2:
             growth = max(0, window_end - self._window_end)
             self._tuned_size = min(self._tuned_size + growth, LARGEST_SEND_BUFFER)

@@ -228,20 +228,22 @@ class Socket(socket.socket):
         return errno.EINPROGRESS
 
     def send(self, data: Any, flags: int = 0, /) -> int:
+        return self.sendmsg([data])
+
+    def sendmsg(self, buffers: Iterable[Any], /, *args: Any) -> int:
         self._check_usable()
         self._raise_error()
         if not self.is_ready(to_write=True):
             raise os_error(errno.EAGAIN)
         if self._connection is None or self._is_broken or self.did_shut_down:
             raise os_error(errno.EPIPE)
-        return self._connection.write(memoryview(data).cast("B"))
+        taken = _first_bytes(buffers, self._connection.outgoing.room)
+        self._connection.write(taken)
+        return len(taken)
 
     def sendall(self, data: Any, flags: int = 0, /) -> None:
         if self.send(data) < memoryview(data).nbytes:
             raise os_error(errno.EAGAIN)
-
-    def sendmsg(self, buffers: Iterable[Any], /, *args: Any) -> int:
-        return self.send(b"".join(buffers))
 
     def recv(self, size: int, flags: int = 0, /) -> bytes:
         self._check_usable()
@@ -258,9 +260,9 @@ class Socket(socket.socket):
         return data
 
     def recv_into(self, buffer: Any, nbytes: int = 0, flags: int = 0) -> int:
-        view = memoryview(buffer).cast("B")
-        data = self.recv(nbytes or len(view), flags)
-        view[: len(data)] = data
+        with memoryview(buffer).cast("B") as view:
+            data = self.recv(nbytes or len(view), flags)
+            view[: len(data)] = data
         return len(data)
 
     def shutdown(self, how: int, /) -> None:
@@ -446,6 +448,20 @@ class Socket(socket.socket):
         self._is_broken, self._attempt = True, None
         self._note(f"failed: {os.strerror(self._error)}")
         self.on_change()
+
+
+def _first_bytes(buffers: Iterable[Any], size: int) -> bytes:
+    """Copy up to `size` bytes from these buffers.
+
+    No variable holds a view, because the watchdog may keep a frame alive, and the caller could then not
+    resize its buffer.
+    """
+    taken = bytearray()
+    for buffer in buffers:
+        taken += memoryview(buffer).cast("B")[: size - len(taken)]
+        if len(taken) == size:
+            break
+    return bytes(taken)
 
 
 def _ignore() -> None:

@@ -242,6 +242,21 @@ def test_large_write_to_the_same_host_arrives_whole(run):
     run(program)
 
 
+def test_buffer_can_be_resized_although_a_sampler_keeps_the_frames_of_a_call(run):
+    async def program():
+        frames, buffer, profile = [], bytearray(b"ping"), sys.getprofile()
+        async with pair() as (client, server):
+            sys.setprofile(lambda frame, *_: frames.append(frame))
+            try:
+                await client.send(buffer)
+                await server.recv_into(buffer)
+            finally:
+                sys.setprofile(profile)
+        buffer.clear()
+
+    run(program)
+
+
 def test_socket_describes_itself(run):
     async def program():
         async with pair() as (client, _):

@@ -156,6 +156,17 @@ async def test_send_buffer_grows_until_a_distant_link_is_used_well(autojump_cloc
             assert len(await read_to_end(client)) == 10_000_000
 
 
+async def test_acknowledgements_add_nothing_to_a_round_trip(autojump_clock):
+    async with simulated_link() as link:
+        link.network.line = Line(latency=Exponential(0.1))
+        client, server = await link.pair()
+        began = trio.current_time()
+        for sender, receiver in [(client, server), (server, client)] * 250:
+            await sender.send(b"x")
+            await receiver.recv(1)
+        assert (trio.current_time() - began) / 500 == pytest.approx(0.1, rel=0.2)
+
+
 @settings(max_examples=30)
 @given(
     seed=st.integers(0, 1000),
