@@ -68,6 +68,7 @@ def test_leave_over_a_lossy_link_is_false_and_counts_for_that_fault():
     assert (lossy.false_leaves, lossy.evicted, kill.evicted) == (1, {0}, {2})
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("command", [simulate, run], ids=["coordinators", "engine"])
 def test_total_loss_evicts_only_across_the_lossy_links_until_it_ends(command):
     result = CliRunner().invoke(command, "--json --nodes 3 --lossy node3=100%:15s@1s --duration 35s")

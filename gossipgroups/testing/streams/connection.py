@@ -41,7 +41,8 @@ class Segment(NamedTuple):
     data: bytes
     is_last: bool
     acknowledged: int
-    window_end: int
+    consumed: int
+    """How far the sender's program has read, which stands for the advertised window."""
     wants_reply: bool
 
 
@@ -57,11 +58,11 @@ class Owner(NamedTuple):
 
 
 class Connection:
-    """Set `peer` before use. `peer_options` give the first window, as the handshake would."""
+    """Set `peer` before use."""
 
     def __init__(self, path: Path, options: Options, peer_options: Options, owner: Owner) -> None:
         self.peer: Connection
-        self.outgoing = SendBuffer(options, peer_options[RECEIVE_BUFFER_SIZE], is_loopback=path.is_loopback)
+        self.outgoing = SendBuffer(options, peer_options, is_loopback=path.is_loopback)
         self.received = bytearray()
         self.has_ended = False
         """Whether a read that finds no data returns the end of the stream."""
@@ -71,8 +72,8 @@ class Connection:
         self._is_orphan = self._has_failed = False
         self._expected = 0
         """The next position in the peer's stream."""
-        self._window_end = options[RECEIVE_BUFFER_SIZE]
-        """As last advertised."""
+        self._consumed = self._advertised = 0
+        """How far the program has read, and how much of that the peer has been told."""
         self._retransmission = Timer(path, self._retransmit)
         self._rto = INITIAL_RTO
         self._stalled_since: float | None = None
@@ -98,7 +99,8 @@ class Connection:
     def consume(self, size: int) -> None:
         """Drop bytes that the program has read, and tell the peer if its window has grown by much."""
         del self.received[:size]
-        if self._free_until() - self._window_end >= self._options[RECEIVE_BUFFER_SIZE] // 2:
+        self._consumed += size
+        if self._consumed - self._advertised >= self._options[RECEIVE_BUFFER_SIZE] // 2:
             self._send_empty()
 
     def shut_down(self) -> None:
@@ -110,6 +112,8 @@ class Connection:
         """Continue without the program, or reset the connection if data would go unread."""
         self._is_orphan = True
         self._keepalive.cancel()
+        if self._is_dead:
+            return
         if self.received or self._options.resets_on_close:
             self.reset()
         else:
@@ -117,9 +121,8 @@ class Connection:
 
     def reset(self) -> None:
         """Abort the connection. As on Linux, a lost reset is repeated only if the peer sends something."""
-        if not self._is_dead:
-            self._send_reset()
-            self._fail(errno.ECONNABORTED)
+        self._send_reset()
+        self._fail(errno.ECONNABORTED)
 
     def restart_keepalive(self) -> None:
         """Apply the current options for keepalives."""
@@ -129,11 +132,6 @@ class Connection:
             self._keepalive.cancel()
 
     # Sending.
-
-    def _free_until(self) -> int:
-        """Return the position up to which there is room. It never moves back, even if the buffer shrinks."""
-        read = self._expected - len(self.received)
-        return max(self._window_end, read + self._options[RECEIVE_BUFFER_SIZE])
 
     def _flush(self) -> bool:
         """Send new data, unless a retransmission is unanswered. Return whether anything was sent."""
@@ -153,9 +151,9 @@ class Connection:
     def _send(self, start: int, end: int, *, wants_reply: bool, gap: float = 0.0) -> None:
         if self._is_dead:
             return
-        self._window_end = self._free_until()
+        self._advertised = self._consumed
         data, is_last = self.outgoing.segment(start, end)
-        segment = Segment(start, data, is_last, self._expected, self._window_end, wants_reply)
+        segment = Segment(start, data, is_last, self._expected, self._consumed, wants_reply)
         self._path.send(
             partial(self.peer._on_segment, segment), self._on_loss, gap=gap, may_be_overtaken=not wants_reply
         )
@@ -202,7 +200,7 @@ class Connection:
 
     def _on_acknowledgement(self, segment: Segment) -> None:
         has_progressed = segment.acknowledged > self.outgoing.acknowledged
-        self.outgoing.on_acknowledgement(segment.acknowledged, segment.window_end)
+        self.outgoing.on_acknowledgement(segment.acknowledged, segment.consumed)
         if has_progressed:
             was_retrying = self._retransmission.is_set
             self._reset_backoff()

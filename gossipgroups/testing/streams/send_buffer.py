@@ -6,6 +6,7 @@ from random import Random
 
 from gossipgroups.testing.streams.options import (
     RECEIVE_BUFFER,
+    RECEIVE_BUFFER_SIZE,
     SEGMENT_SIZE,
     SEND_BUFFER_SIZE,
     UNSENT_LIMIT,
@@ -18,20 +19,18 @@ MOST_PARTS = 3
 
 
 class SendBuffer:
-    """Positions count bytes from the start of the stream. As in TCP, its end takes one position too.
+    """Positions count bytes from the start of the stream. As in TCP, its end takes one position too."""
 
-    `window_end` is the position up to which the peer has room.
-    """
-
-    def __init__(self, options: Options, window_end: int, *, is_loopback: bool) -> None:
+    def __init__(self, options: Options, peer_options: Options, *, is_loopback: bool) -> None:
         self.acknowledged = self.sent = 0
         self.is_shut = False
         """Whether the end of the stream follows the data."""
-        self.is_full = False
+        self._is_full = False
         """As on Linux, it stays full until a third of it is free, so that a writer is not woken for less."""
-        self._options = options
+        self._options, self._peer_options = options, peer_options
         self._is_loopback = is_loopback
-        self._window_end = window_end
+        self._consumed = 0
+        """The position up to which the peer is known to have read. Its window starts there."""
         self._written = 0
         self._data = bytearray()
         """From position `acknowledged` onwards."""
@@ -66,31 +65,31 @@ class SendBuffer:
         """Whether a write would not block."""
         limit = self._options[UNSENT_LIMIT]
         has_too_much_unsent = 0 < limit <= self._written - self.sent
-        return not (self.is_full or has_too_much_unsent)
+        return self.room > 0 and not (self._is_full or has_too_much_unsent)
 
     def write(self, data: bytes) -> None:
         """Append bytes for which there is room."""
         self._data += data
         self._written += len(data)
-        self.is_full = not self.room
+        self._is_full = not self.room
 
-    def on_acknowledgement(self, position: int, window_end: int) -> None:
+    def on_acknowledgement(self, position: int, consumed: int) -> None:
         """Drop what the peer has received. A well-used buffer grows by as much as the peer has read."""
-        if position < self.acknowledged or window_end < self._window_end:
+        if position < self.acknowledged or consumed < self._consumed:
             return  # a later segment has overtaken this one
         if len(self._data) > self._tuned_size // 2:
-            growth = max(0, window_end - self._window_end)
+            growth = consumed - self._consumed
             self._tuned_size = min(self._tuned_size + growth, LARGEST_SEND_BUFFER)
-        self._window_end = window_end
+        self._consumed = consumed
         del self._data[: position - self.acknowledged]
         self.acknowledged = position
         if len(self._data) <= self._size * 2 // 3:
-            self.is_full = False
+            self._is_full = False
 
     def take_segments(self, rng: Random) -> list[tuple[int, int]]:
         """Mark as sent what the peer has room for, and return the start and end of each segment."""
-        start = self.sent
-        end = self._end if self._written <= self._window_end else self._window_end
+        start, window_end = self.sent, self._consumed + self._peer_options[RECEIVE_BUFFER_SIZE]
+        end = self._end if self._written <= window_end else window_end
         if end <= start:
             return []
         self.sent = end

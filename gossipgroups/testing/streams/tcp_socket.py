@@ -256,7 +256,7 @@ class Socket(socket.socket):
             raise os_error(errno.ENOTCONN)
         data = bytes(connection.received[:size])
         if not flags & socket.MSG_PEEK:
-            connection.consume(size)
+            connection.consume(len(data))
         return data
 
     def recv_into(self, buffer: Any, nbytes: int = 0, flags: int = 0) -> int:
@@ -282,7 +282,7 @@ class Socket(socket.socket):
         if self._connection is not None:
             self._connection.close()
         for waiting in self._backlog or ():
-            waiting._abort()
+            waiting._abort(is_silent=self._is_forgotten())
         self.on_change()
 
     def _check_open(self) -> None:
@@ -344,11 +344,11 @@ class Socket(socket.socket):
             if not sharing:
                 del self._stack.bound[self.name.port]
 
-    def _abort(self) -> None:
+    def _abort(self, *, is_silent: bool = False) -> None:
         """Reset an incoming connection that the program will never accept."""
         if not self.is_closed:
             self._release()
-        if self._connection is not None:
+        if self._connection is not None and not is_silent:
             self._connection.reset()
 
     def _is_forgotten(self) -> bool:
@@ -356,9 +356,8 @@ class Socket(socket.socket):
 
     def _send_syn(self, attempt: _Attempt) -> None:
         limits = [self._options.user_timeout] if self._options.user_timeout else []
-        if self._options.is_set(
-            SYN_COUNT
-        ):  # Linux waits a second for the first reply, and then twice as long
+        if self._options.is_set(SYN_COUNT):
+            # Linux waits a second for the first reply, and twice as long for each further one.
             limits.append(2 ** (self._options[SYN_COUNT] + 1) - 1)
         if limits:
             attempt.outward.call_later(min(limits), partial(self._fail_attempt, attempt, errno.ETIMEDOUT))

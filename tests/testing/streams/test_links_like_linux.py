@@ -89,11 +89,14 @@ def test_limit_on_unsent_data_blocks_a_writer_sooner(run):
     run(script)
 
 
-def test_small_receive_buffer_blocks_a_writer_until_it_is_read(run):
+@pytest.mark.parametrize("is_inherited", [True, False])
+def test_small_receive_buffer_blocks_a_writer_until_it_is_read(run, is_inherited):
     async def script(link):
-        client, server = await link.pair({"SO_RCVBUF": 4096})
+        client, server = await link.pair({"SO_RCVBUF": 40_000} if is_inherited else {}, SO_SNDBUF=20_000)
+        if not is_inherited:
+            set_options(server, SO_RCVBUF=40_000)
         accepted = await fill(client)
-        assert accepted < 150_000
+        assert 40_000 < accepted < 200_000
         client.close()
         assert len(await read_to_end(server)) == accepted
 

@@ -143,6 +143,22 @@ async def test_machine_that_goes_down_forgets_the_data_of_an_earlier_process(aut
         assert await is_silent(client, DAY)
 
 
+async def test_handshake_that_a_reboot_interrupts_ends_in_a_reset(autojump_clock):
+    async def reboot():
+        await trio.sleep(1)
+        await link.reboot(None)
+        link.heal()
+
+    async with simulated_link() as link, trio.open_nursery() as nursery:
+        await link.listen()
+        client = await link.socket("client")
+        link.cut(to="client")
+        nursery.start_soon(reboot)
+        await client.connect(SERVER)
+        with fails_with(errno.ECONNRESET), trio.fail_after(10):
+            await client.recv(1)
+
+
 async def test_send_buffer_grows_until_a_distant_link_is_used_well(autojump_clock):
     async def send(sock):
         async with trio.SocketStream(sock) as stream:
@@ -167,7 +183,8 @@ async def test_acknowledgements_add_nothing_to_a_round_trip(autojump_clock):
         assert (trio.current_time() - began) / 500 == pytest.approx(0.1, rel=0.2)
 
 
-@settings(max_examples=30)
+@pytest.mark.long
+@settings(max_examples=60)
 @given(
     seed=st.integers(0, 1000),
     sizes=st.lists(st.sampled_from([1, 1448, 5000, 70_000]), min_size=1, max_size=6),
