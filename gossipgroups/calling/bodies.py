@@ -1,0 +1,104 @@
+"""Response bodies that keep their call open until they are closed, and never end short without an error."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Iterator
+from functools import cache
+from typing import Any, TypeVar
+
+from gossipgroups.calling.exchange import Exchange
+from gossipgroups.calling.loops import TimeLimit
+
+T = TypeVar("T")
+
+READ_GRACE = 0.25
+"""Seconds for each read after a node's death, so that a reply that has already arrived stays readable."""
+
+
+async def unless_lost(exchange: Exchange, operation: Awaitable[T]) -> T:
+    """Await a member, or raise a `TransportError` if its node dies: a lost machine closes no connection."""
+    limit = TimeLimit(cut_by=exchange.call.lost, grace=READ_GRACE)
+    try:
+        async with limit:
+            return await operation
+    except TimeoutError:
+        if not limit.has_expired:
+            raise
+    raise exchange.loss_error()
+
+
+class Body:
+    """Wraps the stream of a member's response."""
+
+    interface: str
+    """The name of the class in httpx and httpx2 from which a stream of this kind must inherit."""
+
+    def __init__(self, exchange: Exchange, response: Any) -> None:
+        self._exchange = exchange
+        self._stream, self._headers = response.stream, response.headers
+
+    @classmethod
+    def attach(cls, exchange: Exchange, response: Any) -> None:
+        """Make the call last until the response is closed."""
+        exchange.accept(response)
+        if response.is_closed:  # an inner transport has read it, as a mock or a cache does
+            exchange.finish()
+        else:
+            body: Any = cls
+            response.stream = _class_for(exchange.http, body)(exchange, response)
+
+    def __del__(self) -> None:
+        self._exchange.release()  # or a response that nobody closes would count as load for ever
+
+
+@cache
+def _class_for(http: Any, body: Any) -> Any:
+    """Derive a body's class for httpx or httpx2, because each rejects the streams of the other."""
+    return type(body.__name__, (body, getattr(http, body.interface)), {})
+
+
+class SyncBody(Body):
+    """The body for a `Client`."""
+
+    interface = "SyncByteStream"
+
+    def __iter__(self) -> Iterator[bytes]:
+        try:
+            yield from self._stream
+            if self._exchange.call.lost.done() and not self._has_framing():
+                raise self._exchange.loss_error()  # the transport's own shutdown looked like the end
+        except Exception as error:
+            self._exchange.fail(error)
+            raise
+
+    def close(self) -> None:
+        """End the call."""
+        self._exchange.finish()
+        self._stream.close()
+
+    def _has_framing(self) -> bool:
+        return "content-length" in self._headers or "transfer-encoding" in self._headers
+
+
+class AsyncBody(Body):
+    """The body for an `AsyncClient`."""
+
+    interface = "AsyncByteStream"
+
+    async def __aiter__(self) -> AsyncIterator[bytes]:
+        chunks = aiter(self._stream)
+        try:
+            # A cancel scope must not span a `yield`, so each read has its own.
+            while (chunk := await unless_lost(self._exchange, anext(chunks, None))) is not None:
+                yield chunk
+        except Exception as error:
+            self._exchange.fail(error)
+            raise
+        finally:
+            if isinstance(chunks, AsyncGenerator):
+                await chunks.aclose()
+
+    async def aclose(self) -> None:
+        """End the call."""
+        self._exchange.finish()
+        await self._stream.aclose()

@@ -1,0 +1,64 @@
+"""ASGI middleware that cuts off server-sent event streams, so that their clients see an error.
+
+Such a stream may be endless, so a stop cannot wait for it. If it ended in the regular way, its client would
+take half a reply for the whole.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from gossipgroups.calling.loops import TimeLimit
+
+Send = Callable[[Any], Awaitable[None]]
+
+
+class EventStreams:
+    """Wraps an application, and keeps track of its open event streams."""
+
+    def __init__(self, app: Callable[[Any, Any, Send], Awaitable[None]]) -> None:
+        self._app = app
+        self._open: dict[TimeLimit, None] = {}
+        self._is_cutting = False
+
+    def cut_off(self) -> int:
+        """Cancel the open streams, and any that start later. Return how many were open."""
+        self._is_cutting = True
+        for limit in self._open:
+            limit.set(0)
+        return len(self._open)
+
+    async def __call__(self, scope: Any, receive: Any, send: Send) -> None:
+        """Run a request. If it is cut off, the server closes the connection in the middle of the body."""
+        limit = TimeLimit()
+
+        async def send_unless_cut(message: Any) -> None:
+            if message["type"] == "http.response.start":
+                headers = list(message.get("headers", ()))  # they may be an iterator
+                message = {**message, "headers": headers}
+                if _is_event_stream(headers):
+                    self._add(limit)
+            if not limit.has_expired:  # a `finally` in the application must not complete the body
+                await send(message)
+
+        try:
+            async with limit:
+                await self._app(scope, receive, send_unless_cut)
+        except TimeoutError:
+            if not limit.has_expired:
+                raise
+        finally:
+            self._open.pop(limit, None)
+
+    def _add(self, limit: TimeLimit) -> None:
+        self._open[limit] = None
+        if self._is_cutting:
+            limit.set(0)
+
+
+def _is_event_stream(headers: list[tuple[bytes, bytes]]) -> bool:
+    return any(
+        name.lower() == b"content-type" and value.lower().startswith(b"text/event-stream")
+        for name, value in headers
+    )

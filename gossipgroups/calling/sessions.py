@@ -1,0 +1,25 @@
+"""Routes the requests of an MCP session to the member that issued its id.
+
+The client sees the id with a prefix that stands for the member. Nothing is stored, so any process can route
+the session.
+"""
+
+from __future__ import annotations
+
+import re
+from zlib import crc32
+
+from gossipgroups.protocol.ids import encode_name
+
+HEADER = "mcp-session-id"
+_PREFIX = re.compile(r"\A[0-9a-f]{8}~")
+
+
+def prefix_of(member_id: str) -> str:
+    """Return the prefix for the ids of a member's sessions."""
+    return f"{crc32(encode_name(member_id)):08x}~"
+
+
+def remove_prefix(session: str) -> str:
+    """Return a session's id as its member knows it."""
+    return _PREFIX.sub("", session)
