@@ -60,7 +60,7 @@ SMOKE_TESTS = {
     "tests/sims/test_nemesis.py": "",
 }
 """Files of the long suites with quick tests: those that are not marked, and whose id contains the text."""
-BENCHMARKS = ("cost", "loopback", "partitioner", "peers", "sealing", "soak", "speed")
+BENCHMARKS = ("calling", "cost", "loopback", "partitioner", "peers", "sealing", "soak", "speed")
 HARNESS_SUITES = ("tests/sims/experiments/", *(f"tests/sims/test_{name}.py" for name in BENCHMARKS))
 GOAL_TESTS = (
     *(

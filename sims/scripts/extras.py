@@ -9,6 +9,7 @@ from types import TracebackType
 REQUIREMENTS = {
     **dict.fromkeys(("cryptography", "msgpack", "trio", "click", "matplotlib", "rich"), "-e '.[sims]'"),
     "hypothesis": "-e '.[sims,testing]'",
+    **dict.fromkeys(("httpx2", "uvicorn"), "-e '.[calling,sims]'"),
     "tooz": "-e '.[sims,tooz]'",
     "atheris": "atheris",
 }
