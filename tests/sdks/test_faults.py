@@ -1,0 +1,72 @@
+"""All clients of `clients.py` call the group at once, and each has a call open on a member when it fails.
+
+GOSSIPGROUPS_RESTARTS sets the number of rolling restarts. `-s` shows each client's count of calls.
+"""
+
+import os
+import time
+from collections import Counter
+
+import pytest
+
+pytestmark = pytest.mark.long
+
+RESTARTS = int(os.environ.get("GOSSIPGROUPS_RESTARTS", "1"))
+SECONDS_AFTER_LEAVE = 1.5
+"""Held calls outlast the second for which a member that has left still accepts calls."""
+
+
+def failures_among(calls):
+    """Return the calls that failed, after checking what must hold in every fault."""
+    failures = [call for call in calls if not call.has_succeeded]
+    failed = Counter(call.client for call in failures)
+    for client, number in sorted(Counter(call.client for call in calls).items()):
+        print(f"{client}: {failed[client]} of {number} calls failed")
+    assert [call for call in calls if len(call.receivers) > 1] == [], "calls were delivered twice"
+    assert [call for call in failures if call.error is None] == [], "replies were cut without an error"
+    return failures
+
+
+def check_recovery(fleet, victims, held):
+    """Check that the held calls end, and that every client then succeeds with every remaining member."""
+    fleet.wait_for_end(held)
+    for victim in victims:
+        fleet.wait_until_absent(victim)
+    recovered = fleet.journal.mark()
+    for member in fleet.members:
+        fleet.wait_until_serving(member)
+    failures = failures_among(fleet.calls())
+    assert held <= {call.id for call in failures}
+    assert [call for call in failures if call.began > recovered] == []
+    assert [call for call in failures if fleet.members.keys() & call.receivers] == []
+    return failures
+
+
+@pytest.mark.timeout(600 * RESTARTS)
+def test_rolling_restart_loses_no_call_and_no_stream(fleet):
+    for _ in range(RESTARTS):
+        for member, address in list(fleet.members.items()):
+            fleet.hold(member)
+            fleet.terminate(member)
+            fleet.wait_until_absent(member)
+            time.sleep(SECONDS_AFTER_LEAVE)
+            fleet.release(member)
+            assert set(fleet.wait_for_exit(member)) == {0}
+            fleet.wait_until_serving(fleet.start_member(address))
+    assert failures_among(fleet.calls()) == []
+
+
+def test_kill_fails_only_the_calls_that_were_open_on_the_member(fleet):
+    victim = fleet.members_on(fleet.far)[0]
+    held = fleet.hold(victim)
+    fleet.kill(victim)
+    killed = fleet.journal.mark()
+    failures = check_recovery(fleet, [victim], held)
+    assert [call for call in failures if call.began > killed] == []
+
+
+def test_calls_to_a_lost_machine_end_with_an_error(fleet):
+    victims = fleet.members_on(fleet.far)
+    held = set().union(*map(fleet.hold, victims))
+    fleet.lose_machine(fleet.far)
+    check_recovery(fleet, victims, held)
