@@ -11,7 +11,7 @@ import trio
 from gossipgroups.api.arguments import Name
 from gossipgroups.api.base import latest_handle_of
 from gossipgroups.blocking import BlockingCoordinator
-from gossipgroups.calling import loops
+from gossipgroups.calling.loops import TimeLimit, in_trio, sleep
 from gossipgroups.coordinator import Coordinator
 from gossipgroups.errors import GossipError
 
@@ -40,20 +40,20 @@ async def advertised(
     `MemberAlreadyJoined` if a running process holds the id.
     """
     while coordinator.phase == "starting":  # with `on_ready`, until a seed answers
-        await loops.sleep(START_CHECK_INTERVAL)
+        await sleep(START_CHECK_INTERVAL)
     # Unlike `leave_group`, the end of a membership never removes another process that holds the id.
     membership = coordinator.membership(group, capabilities, member_id=member_id)
     try:
         async with membership:
             yield
     finally:
-        with trio.CancelScope(shield=True) if loops.in_trio() else nullcontext():
+        with trio.CancelScope(shield=True) if in_trio() else nullcontext():
             await _wait_for_callers(coordinator, group)
 
 
 async def _wait_for_callers(coordinator: Coordinator | BlockingCoordinator, group: Name) -> None:
     # The coordinator may have stopped, and a peer that does not acknowledge must not use up the grace period.
     with suppress(GossipError, TimeoutError):
-        async with loops.TimeLimit(max(GRACE, default_drain_limit(coordinator) - GRACE)):
+        async with TimeLimit(max(GRACE, default_drain_limit(coordinator) - GRACE)):
             await coordinator.settle(group)
-    await loops.sleep(GRACE)
+    await sleep(GRACE)

@@ -35,7 +35,8 @@ class Body:
 
     def __init__(self, exchange: Exchange, response: Any) -> None:
         self._exchange = exchange
-        self._stream, self._headers = response.stream, response.headers
+        self._stream = response.stream
+        self._headers, self._extensions = response.headers, response.extensions
 
     @classmethod
     def attach(cls, exchange: Exchange, response: Any) -> None:
@@ -77,7 +78,8 @@ class SyncBody(Body):
         self._stream.close()
 
     def _has_framing(self) -> bool:
-        return "content-length" in self._headers or "transfer-encoding" in self._headers
+        is_http2 = self._extensions.get("http_version") == b"HTTP/2"
+        return is_http2 or "content-length" in self._headers or "transfer-encoding" in self._headers
 
 
 class AsyncBody(Body):

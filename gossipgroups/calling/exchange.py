@@ -4,16 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from functools import lru_cache
 from typing import Any
 
-from gossipgroups.calling import sessions
 from gossipgroups.calling.arguments import check_key
-from gossipgroups.calling.choice import Member, Where, find_accepted, find_suitable
+from gossipgroups.calling.choice import Member, Need, Where, find_accepted
 from gossipgroups.calling.health import Failure, describe_error, failure_of_status
 from gossipgroups.calling.router import Call, Router
+from gossipgroups.calling.sessions import SESSION_HEADER, find_session, prefix_of, remove_prefix
 from gossipgroups.errors import CoordinatorClosed
 from gossipgroups.ownership import OwnedKey
-from gossipgroups.protocol.backoff import backoff
+from gossipgroups.protocol.ids import Address
 
 FIRST_CONNECT_TIMEOUT = 2.0
 """Seconds for a connection, before another member is tried. It doubles with each timeout, for slow links."""
@@ -21,6 +22,12 @@ DEFAULT_PATIENCE = 30.0
 """Seconds in which to find a member and connect to it, for a request without a connect timeout."""
 ATTEMPTS = 3
 """A request that may be repeated gets this many. One that was never sent gets more while time remains."""
+
+
+@lru_cache(maxsize=1024)
+def _url_at(http: Any, scheme: str, address: Address, target: bytes) -> Any:
+    """Return a member's URL. Parsing it again for each request would be a third of the transport's cost."""
+    return http.URL(f"{scheme}://{address}{target.decode('ascii')}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,6 +38,7 @@ class Route:
     host: str
     where: Where | None
     key: Callable[[Any], OwnedKey | None] | None
+    has_default_pools: bool
     session_posts: dict[Call, str] = field(default_factory=dict)
     """The open POSTs that belong to an MCP session, with its id."""
 
@@ -54,14 +62,16 @@ class Exchange:
         self.http = http
         self._route, self._router, self._request, self._clock = route, route.router, request, clock
         self._key = None if route.key is None else check_key(route.key(request))
-        self._session: str | None = request.headers.get(sessions.HEADER)
+        self._session: str | None = find_session(request.headers.raw)
         self._timeouts: dict[str, float | None] = request.extensions.get("timeout", {})
         patience = self._timeouts.get("connect")
         self._patience = DEFAULT_PATIENCE if patience is None else patience
         self._deadline = clock() + self._patience
+        # The caller's own inner transport may connect again, as for HTTP/2 or its own retries.
+        self._may_stop_tracing = route.has_default_pools and "trace" not in request.extensions
         self._tried: list[Member] = []
         self._refusing: set[Member] = set()
-        self._connect_timeouts = 0
+        self._connect_timeout = FIRST_CONNECT_TIMEOUT
         self._last_error: Exception | None = None
         self._is_connecting = self._has_sent = self._has_outcome = False
 
@@ -95,23 +105,21 @@ class Exchange:
     def outgoing_request(self, trace: Callable[[str, Any], object]) -> Any:
         """Return the request for the member. Its Host header and its name in TLS remain the group's."""
         original, address = self._request, self.call.member.address
-        connect_timeout = backoff(
-            self._connect_timeouts, initial=FIRST_CONNECT_TIMEOUT, maximum=DEFAULT_PATIENCE
-        )
         request = self.http.Request(
             original.method,
-            original.url.copy_with(host=address.host, port=address.port),
+            _url_at(self.http, original.url.scheme, address, original.url.raw_path),
             headers=original.headers,
             stream=original.stream,
             extensions={
                 "sni_hostname": original.url.raw_host.decode("ascii"),
                 **original.extensions,
-                "timeout": {**self._timeouts, "connect": min(connect_timeout, self._patience)},
+                "timeout": {**self._timeouts, "connect": min(self._connect_timeout, self._patience)},
                 "trace": trace,
             },
         )
+        self._extensions: dict[str, Any] = request.extensions
         if self._session is not None:
-            request.headers[sessions.HEADER] = sessions.remove_prefix(self._session)
+            request.headers[SESSION_HEADER] = remove_prefix(self._session)
         return request
 
     def note_progress(self, event: str) -> None:
@@ -120,6 +128,8 @@ class Exchange:
             self._is_connecting = True
         elif event.endswith(".send_request_headers.started"):
             self._has_sent = True
+            if self._may_stop_tracing:
+                self._extensions.pop("trace", None)  # eight more events would follow
 
     def loss_error(self) -> Exception:
         """Return the error for a wait that was ended because the member's node is dead."""
@@ -141,7 +151,7 @@ class Exchange:
         if not self._is_unsent(error):
             return has_attempts and self._is_safe_to_repeat(error)
         if isinstance(error, self.http.ConnectTimeout) and self.remaining > 0:
-            self._connect_timeouts += 1
+            self._connect_timeout *= 2
         else:
             self._refusing.add(self.call.member)
         return has_attempts or self.remaining > 0
@@ -154,8 +164,8 @@ class Exchange:
         response.extensions["member_id"] = name
         if (failure := failure_of_status(response.status_code)) is not None:
             self._record(failure)
-        if (session := response.headers.get(sessions.HEADER)) is not None:
-            response.headers[sessions.HEADER] = sessions.prefix_of(name) + session
+        if (session := find_session(response.headers.raw)) is not None:
+            response.headers[SESSION_HEADER] = prefix_of(name) + session
 
     def fail(self, error: BaseException) -> None:
         """End the call. If the error is the member's, count it, and name the member in its message."""
@@ -188,8 +198,7 @@ class Exchange:
             members = [member for member in members if member not in self._refusing]
         if self._session is not None and (issuer := self._find_issuer(self._session, members)) is not None:
             return issuer
-        suitable = find_suitable(members, self._route.where)
-        return self._router.choose(suitable, self._key, self._tried, now) if suitable else None
+        return self._router.choose(members, Need(self._route.where, self._key, self._tried), now)
 
     def _find_issuer(self, session: str, members: Sequence[Member]) -> Member | None:
         """Return a session's member. If that is gone, another's 404 tells the client to start anew."""
@@ -197,7 +206,7 @@ class Exchange:
         for call, its_session in self._route.session_posts.copy().items():
             if its_session == session and call.member not in self._tried and not call.lost.done():
                 return call.member
-        issuers = [member for member in members if session.startswith(sessions.prefix_of(member.name))]
+        issuers = [member for member in members if session.startswith(prefix_of(member.name))]
         accepted, _ = find_accepted(issuers, self._route.where)
         return accepted[0] if accepted else None
 

@@ -7,12 +7,22 @@ the session.
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from zlib import crc32
 
 from gossipgroups.protocol.ids import encode_name
 
-HEADER = "mcp-session-id"
+SESSION_HEADER = "mcp-session-id"
+_RAW_HEADER = SESSION_HEADER.encode()
 _PREFIX = re.compile(r"\A[0-9a-f]{8}~")
+
+
+def find_session(headers: Iterable[tuple[bytes, bytes]]) -> str | None:
+    """Return the session's id in raw headers, which is much faster than a failed lookup in httpx's."""
+    for name, value in headers:
+        if name.lower() == _RAW_HEADER:
+            return value.decode("latin-1")
+    return None
 
 
 def prefix_of(member_id: str) -> str:
