@@ -14,6 +14,8 @@ pytestmark = pytest.mark.long
 RESTARTS = int(os.environ.get("GOSSIPGROUPS_RESTARTS", "1"))
 SECONDS_AFTER_LEAVE = 1.5
 """Held calls outlast the second for which a member that has left still accepts calls."""
+WITHOUT_REPEATS = ("http2_stream", "http2_stream_in_threads", "grpc_stream", "websocket")
+"""These clients cannot tell that a call was never sent, so calls may fail until they notice a kill."""
 
 
 def failures_among(calls):
@@ -62,7 +64,8 @@ def test_kill_fails_only_the_calls_that_were_open_on_the_member(fleet):
     fleet.kill(victim)
     killed = fleet.journal.mark()
     failures = check_recovery(fleet, [victim], held)
-    assert [call for call in failures if call.began > killed] == []
+    late = [call for call in failures if call.began > killed]
+    assert [call for call in late if call.client not in WITHOUT_REPEATS] == []
 
 
 def test_calls_to_a_lost_machine_end_with_an_error(fleet):

@@ -11,11 +11,11 @@ GROUPS = ("agents", "http2", "grpc")
 """A member runs one server for each."""
 WEB_ADDRESS = "127.0.0.1:8000"
 """Where gunicorn listens, on the callers' host."""
-CONCURRENCY = 3
-"""The open calls of each client."""
+CONCURRENCY = 5
+"""The open calls of each client. With fewer, a member that holds one would never be the least loaded."""
 PARTS = ["one", "two", "three"]
 """The whole reply to a call."""
-PART_SECONDS = 0.25
+PART_SECONDS = 0.35
 
 
 def client_of(call: str) -> str:
