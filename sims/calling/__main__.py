@@ -5,6 +5,9 @@ from __future__ import annotations
 import shutil
 import signal
 import subprocess
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import TypeVar
 
 import click
 import trio
@@ -22,6 +25,8 @@ require("uvicorn")
 from sims.calling import cost, faults, haproxy  # noqa: E402
 from sims.processes.cluster import WorkerFailed  # noqa: E402
 from sims.processes.namespaces import unavailable_reason  # noqa: E402
+
+T = TypeVar("T")
 
 HELP = """Measure the CPU time that the transports add to httpx2, and count failed requests beside HAProxy.
 
@@ -75,21 +80,32 @@ def main(  # noqa: PLR0913
     announce("sims.calling", f"only the {only}" if only else "the cost and the faults")
     if obstacle:
         click.echo(f"skipping the faults: {obstacle}", err=True)
-    # As for Ctrl-C, remove the processes and the namespaces.
-    previous_handler = signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
     try:
         if only != "faults":
             show(cost.table(cost.measure(sorted(set(members)), batches, batch_size), batches, batch_size))
         if only != "cost" and not obstacle:
             version = haproxy.version(program)
-            requests = trio.run(faults.measure, program, fault_names, rounds, seconds)
+            requests = trio.run(_until_signal, partial(faults.measure, program, fault_names, rounds, seconds))
             show(faults.table(requests, version, rounds, seconds))
     except* KeyboardInterrupt:  # trio wraps it
         raise click.Abort from None
     except* (WorkerFailed, OSError, subprocess.CalledProcessError) as errors:
         raise click.ClickException(f"benchmark aborted: {first_exception(errors)}") from None
-    finally:
-        signal.signal(signal.SIGTERM, previous_handler)
+
+
+async def _until_signal(measure: Callable[[], Awaitable[T]]) -> T:
+    """Treat SIGTERM and SIGHUP like Ctrl-C, so that the processes and the namespaces are removed."""
+
+    async def interrupt_on_signal() -> None:
+        await anext(signals)
+        raise KeyboardInterrupt
+
+    with trio.open_signal_receiver(signal.SIGTERM, signal.SIGHUP) as signals:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(interrupt_on_signal)
+            result = await measure()
+            nursery.cancel_scope.cancel()
+    return result
 
 
 def _obstacle_to_faults(program: str) -> str | None:

@@ -36,12 +36,17 @@ DESCRIPTORS = 4096
 """Enough for a port and several connections for each member. The usual limit is 1,024."""
 
 
-class Keys(Enum):
-    """The keys that the requests carry."""
+class Requests(Enum):
+    """The kind of requests. The transport caches URLs and owners, so some kinds never repeat one."""
 
-    NONE = "none"
-    ONE = "one"
-    SPREAD = "all different"
+    ALIKE = "no key"
+    NEW_PATHS = "no key, new paths"
+    ONE_KEY = "one key"
+    NEW_KEYS = "new keys"
+
+    @property
+    def have_keys(self) -> bool:
+        return self in (Requests.ONE_KEY, Requests.NEW_KEYS)
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,7 +54,7 @@ class Case:
     """One row of the table."""
 
     members: int
-    keys: Keys
+    requests: Requests
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,7 +83,7 @@ def _key_of(request: Any) -> str:
 
 
 def _transport_options(case: Case) -> dict[str, Any]:
-    return {} if case.keys is Keys.NONE else {"key": _key_of}
+    return {"key": _key_of} if case.requests.have_keys else {}
 
 
 @contextmanager
@@ -125,14 +130,16 @@ def request_pairs(case: Case, ports: Sequence[int]) -> Iterator[tuple[Request, R
     port_of = {responder.member_of(port): port for port in ports[: case.members]}
     owners = Owners(port_of)
     for number in count():
-        if case.keys is Keys.NONE:
-            port, headers = ports[0], {}
-        else:
-            key = f"conversation-{number}" if case.keys is Keys.SPREAD else "conversation"
+        path = f"/tasks/{number}" if case.requests is Requests.NEW_PATHS else "/v1/chat/completions"
+        port, headers = ports[0], {}
+        if case.requests.have_keys:
+            key = f"conversation-{number}" if case.requests is Requests.NEW_KEYS else "conversation"
             owner = owners.of(key)
             assert owner is not None
             port, headers = port_of[owner], {KEY_HEADER: key}
-        yield (f"http://127.0.0.1:{port}/", headers), (f"http://{responder.group_of(case.members)}/", headers)
+        plain_url = f"http://127.0.0.1:{port}{path}"
+        group_url = f"http://{responder.group_of(case.members)}{path}"
+        yield (plain_url, headers), (group_url, headers)
 
 
 def _cpu_time_per_request(send: Send, requests: Sequence[Request]) -> float:
@@ -164,7 +171,7 @@ def open_members(sizes: Sequence[int]) -> Iterator[tuple[BlockingCoordinator, li
 
 def measure(sizes: Sequence[int], batches: int, batch_size: int) -> dict[tuple[str, Case], Cost]:
     """Return the cost of each case in each host."""
-    cases = [Case(size, keys) for size in sizes for keys in Keys]
+    cases = [Case(size, requests) for size in sizes for requests in Requests]
     costs = {(host, case): Cost([], []) for host in HOSTS for case in cases}
     progress = Lines(len(costs), "cases")
     with open_members(sizes) as (coordinator, ports):
@@ -183,7 +190,9 @@ def measure(sizes: Sequence[int], batches: int, batch_size: int) -> dict[tuple[s
 def table(costs: dict[tuple[str, Case], Cost], batches: int, batch_size: int) -> Table:
     return Table(
         f"The caller's CPU time per request with httpx2 {httpx2.__version__}",
-        ("host", "members", "keys", "plain, µs", "transport, µs", "ratio"),
-        tuple((host, case.members, case.keys.value, *cost.cells()) for (host, case), cost in costs.items()),
+        ("host", "members", "requests", "plain, µs", "transport, µs", "ratio"),
+        tuple(
+            (host, case.members, case.requests.value, *cost.cells()) for (host, case), cost in costs.items()
+        ),
         f"Medians of {batches} pairs of batches, of {batch_size} requests each. Brackets have the quartiles.",
     )

@@ -11,6 +11,7 @@ import json
 import logging
 import random
 import sys
+import time
 from itertools import count
 
 import httpx2
@@ -49,10 +50,12 @@ async def send_forever(address: str, rate: float) -> None:
         }
         await anext(coordinator.views(GROUP, min_members=1))
         async with asyncio.TaskGroup() as tasks:
+            due = time.monotonic()  # a late wake-up must not lower the rate
             for number in count():
                 for route in random.sample(ROUTES, len(ROUTES)):
                     tasks.create_task(post(clients[route], route, number))
-                await asyncio.sleep(random.expovariate(rate))
+                due += random.expovariate(rate)
+                await asyncio.sleep(due - time.monotonic())
 
 
 if __name__ == "__main__":

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 from itertools import islice
+from urllib.parse import urlsplit
 
 import pytest
 from click.testing import CliRunner
@@ -26,7 +27,9 @@ def rows_of(*arguments: str) -> list[list[str]]:
 def test_cost_has_every_case_and_needs_no_haproxy(tmp_path) -> None:
     options = ["--members", "3", "--batches", "2", "--batch-size", "10", "--haproxy", str(tmp_path / "none")]
     rows = rows_of(*options)
-    assert [row[:3] for row in rows] == [[host, "3", keys.value] for host in cost.HOSTS for keys in cost.Keys]
+    assert [row[:3] for row in rows] == [
+        [host, "3", kind.value] for host in cost.HOSTS for kind in cost.Requests
+    ]
     assert all(float(row[-1].split()[0]) > 0 for row in rows)
 
 
@@ -38,9 +41,9 @@ def test_ratio_is_that_of_neighbouring_batches() -> None:
 def test_plain_requests_go_to_the_owners_of_their_keys() -> None:
     ports = range(9000, 9005)
     members = [responder.member_of(port) for port in ports]
-    pairs = list(islice(cost.request_pairs(cost.Case(5, cost.Keys.SPREAD), ports), 100))
+    pairs = list(islice(cost.request_pairs(cost.Case(5, cost.Requests.NEW_KEYS), ports), 100))
     for (url, headers), (_, headers_for_transport) in pairs:
-        port = int(url.rstrip("/").rpartition(":")[2])
+        port = urlsplit(url).port
         assert headers == headers_for_transport
         assert responder.member_of(port) == gossipgroups.owner(members, headers[cost.KEY_HEADER])
     assert len({url for (url, _), _ in pairs}) == len(ports)
