@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, nullcontext, suppress
+from contextlib import asynccontextmanager, suppress
 from typing import Any
-
-import trio
 
 from gossipgroups.api.arguments import Name
 from gossipgroups.api.base import latest_handle_of
 from gossipgroups.blocking import BlockingCoordinator
-from gossipgroups.calling.loops import TimeLimit, in_trio, sleep
+from gossipgroups.calling.loops import TimeLimit, shielded, sleep
 from gossipgroups.coordinator import Coordinator
 from gossipgroups.errors import GossipError
 
@@ -47,7 +45,7 @@ async def advertised(
         async with membership:
             yield
     finally:
-        with trio.CancelScope(shield=True) if in_trio() else nullcontext():
+        with shielded():
             await _wait_for_callers(coordinator, group)
 
 

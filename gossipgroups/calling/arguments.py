@@ -1,11 +1,34 @@
-"""Validates the arguments that the transports and `Clients` share."""
+"""Validates the arguments of the transports, `Clients` and `Server`."""
 
 from __future__ import annotations
 
+import re
 from inspect import iscoroutinefunction
 
+from gossipgroups.api.base import CoordinatorBase
 from gossipgroups.errors import InvalidValue, shortened
 from gossipgroups.ownership import OwnedKey, encode_key
+
+_HOST = re.compile(r"[\w.~-]+")
+
+
+def check_coordinator(coordinator: object) -> None:
+    """Raise `InvalidValue` unless this is a coordinator. It need not have started."""
+    if not isinstance(coordinator, CoordinatorBase):
+        raise InvalidValue(
+            f"'coordinator' must come from get_coordinator or open_coordinator, got {shortened(coordinator)}"
+        )
+
+
+def check_host(host: object, group: str) -> str:
+    """Return the host that a transport serves, as httpx reports it. Raises `InvalidValue`."""
+    name = group if host is None else host
+    if not isinstance(name, str) or not _HOST.fullmatch(name):
+        raise InvalidValue(
+            f"'host' must be a name without a scheme or a port, got {shortened(name)} for group {group!r}; "
+            "pass the host that the client's URLs have, such as host='agents'"
+        )
+    return name.lower()
 
 
 def check_function(name: str, function: object, parameters: str) -> None:

@@ -13,6 +13,8 @@ from gossipgroups.calling.loops import TimeLimit
 
 Send = Callable[[Any], Awaitable[None]]
 
+MEDIA_TYPE = b"text/event-stream"
+
 
 class EventStreams:
     """Wraps an application, and keeps track of its open event streams."""
@@ -41,6 +43,8 @@ class EventStreams:
                     self._add(limit)
             if not limit.has_expired:  # a `finally` in the application must not complete the body
                 await send(message)
+            if message["type"] == "http.response.body" and not message.get("more_body"):
+                self._open.pop(limit, None)  # a background task may follow the reply
 
         try:
             async with limit:
@@ -59,6 +63,6 @@ class EventStreams:
 
 def _is_event_stream(headers: list[tuple[bytes, bytes]]) -> bool:
     return any(
-        name.lower() == b"content-type" and value.lower().startswith(b"text/event-stream")
+        name.lower() == b"content-type" and value[: len(MEDIA_TYPE)].lower() == MEDIA_TYPE
         for name, value in headers
     )

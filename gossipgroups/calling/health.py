@@ -75,8 +75,8 @@ class Health:
     def record_success(self) -> bool:
         """Note a call that succeeded. Return whether the member has recovered from a reported fault."""
         was_reported = self.is_reported
-        self.failures, self.pause, self.avoided_until = 0, 0.0, -inf
-        self.is_down = self.is_reported = False
+        self.failures, self.is_reported = 0, False
+        self._end_pause()
         self._update_error_rate(0.0)
         return was_reported
 
@@ -88,6 +88,7 @@ class Health:
             self.failed_at = now
             self._update_error_rate(1.0)
         if not failure.is_outage and self._may_be_coincidence(peers):
+            self._end_pause()  # it may have been the first to meet such a request
             return False
         if self.pause == 0:
             # A probe of a member that hangs is as slow as this call was, so such probes must be rarer.
@@ -108,6 +109,9 @@ class Health:
     def _start_pause(self, seconds: float, now: float) -> None:
         self.pause = min(seconds, MAX_PAUSE)
         self.avoided_until = now + self.pause
+
+    def _end_pause(self) -> None:
+        self.pause, self.avoided_until, self.is_down = 0.0, -inf, False
 
     def _update_error_rate(self, outcome: float) -> None:
         self.error_rate = (1 - SMOOTHING) * (self.error_rate or 0.0) + SMOOTHING * outcome

@@ -1,0 +1,145 @@
+"""Properties of the choice of a member."""
+
+from collections import Counter
+from random import Random
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from gossipgroups import owner
+from gossipgroups.calling.choice import APERTURE, Need, choose, explain_absence, port_of
+from gossipgroups.calling.health import PERSISTENT_FAILURES, Failure
+from tests.calling.rules.queueing import members_of
+
+NOW = 100.0
+STATES = ("sound", "sound", "sound", "erring", "down", "suspected", "busy", "rejected", "odd", "tried")
+states = st.lists(st.sampled_from(STATES), max_size=20)
+keys = st.none() | st.binary(max_size=4)
+seeds = st.integers(0, 2**32)
+values = st.one_of(
+    st.none(), st.booleans(), st.integers(), st.floats(), st.text("19²x-"), st.lists(st.none())
+)
+
+
+def is_wanted(name, capabilities):
+    return capabilities["wanted"]
+
+
+def group_in(states, random):
+    """Return members whose names begin with their states."""
+    members = members_of([f"{state} {number}" for number, state in enumerate(states)], random)
+    for member in members:
+        state = state_of(member)
+        member.set_capabilities({} if state == "odd" else {"wanted": state != "rejected"})
+        member.load.report(random.choice([0, 0, 3, 50]), own_calls=0)
+        member.is_suspected = state in ("suspected", "busy")
+        member.is_busy = state == "busy"
+        if state in ("erring", "down"):
+            for _ in range(PERSISTENT_FAILURES):
+                member.health.record_failure(Failure("", is_outage=state == "down"), NOW, NOW, [])
+    return members
+
+
+def state_of(member):
+    return member.name.split()[0]
+
+
+def call(members, now, random, open_calls=0):
+    member = choose(members, Need(), open_calls, now, random)
+    member.last_call = max(each.last_call for each in members) + 1
+    return member
+
+
+@given(states, keys, seeds)
+def test_choice_is_from_the_most_trusted_suitable_members(states, key, seed):
+    random = Random(seed)
+    members = group_in(states, random)
+    tried = [member for member in members if state_of(member) == "tried"]
+    chosen = choose(members, Need(is_wanted, key, tried), 0, NOW, random)
+
+    if key is None:
+        tiers = [{"sound"}, {"erring", "down"}, {"suspected"}, {"tried"}]
+    else:
+        tiers = [{"sound", "erring"}, {"down"}, {"suspected"}, {"tried"}]
+    best_tier = next((tier for tier in tiers if tier & set(states)), set())
+    best = [member.name for member in members if state_of(member) in best_tier]
+    if not best:
+        assert chosen is None
+    elif key is None:
+        assert chosen.name in best
+    else:
+        assert chosen.name == owner(best, key)
+
+
+@given(st.integers(1, 40), st.integers(1, 100), seeds)
+def test_open_calls_are_spread_evenly(size, count, seed):
+    random = Random(seed)
+    members = members_of(map(str, range(size)), random)
+    for number in range(count):
+        call(members, number * random.random(), random, open_calls=number).calls.add(number)
+    loads = [len(member.calls) for member in members]
+    assert max(loads) - min(loads) <= 1
+
+
+def test_sequential_calls_use_few_members_at_a_time_and_all_in_the_end():
+    random = Random(1)
+    members = members_of(map(str, range(30)), random)
+    seconds = [[call(members, second, random).name for _ in range(40)] for second in range(30)]
+    assert {len(set(names)) for names in seconds} == {APERTURE}
+    assert set(Counter(name for names in seconds for name in names).values()) == {40}
+
+
+@pytest.mark.parametrize("loads", [(0, 0, 0, 0), (0, 1, 1, 1)])
+def test_new_clients_do_not_rush_to_one_member(loads):
+    first_choices = Counter()
+    for seed in range(400):
+        random = Random(seed)
+        members = members_of("abcd", random)
+        for member in members:
+            member.set_capabilities({"load": loads["abcd".index(member.name)]})
+        first_choices[call(members, NOW, random).name] += 1
+    assert len(first_choices) == 4
+    assert max(first_choices.values()) < 260
+
+
+def test_sound_group_needs_where_only_for_the_shortlist():
+    random, asked = Random(1), []
+    members = members_of(map(str, range(3000)), random)
+    choose(members, Need(lambda name, capabilities: not asked.append(name)), 0, NOW, random)
+    assert len(asked) == APERTURE
+
+
+@given(values, values, seeds)
+def test_any_load_is_harmless(first, second, seed):
+    random = Random(seed)
+    members = members_of("abc", random)
+    for load in (first, second):
+        members[0].set_capabilities({"load": load})
+        assert call(members, NOW, random) in members
+
+
+@given(values)
+def test_any_port_is_valid_or_ignored(port):
+    found = port_of({"port": port})
+    assert found is None or (type(found) is int and found == int(port) and 0 < found < 65536)
+    assert port_of(port) is None
+
+
+def test_port_may_be_text():
+    assert port_of({"port": 8000}) == port_of({"port": "8000"}) == 8000
+
+
+def test_absence_is_explained_with_a_count_for_each_cause():
+    members = group_in(["busy", "rejected", "odd"], Random(1))
+    text = explain_absence("g", 5, members, is_wanted)
+    for part in (
+        "'g'",
+        "5 members",
+        "2 without a valid 'port'",
+        "2 rejected",
+        "KeyError: 'wanted'",
+        "1 busy",
+    ):
+        assert part in text
+    assert "0 members" in explain_absence("g", 0, [], None)

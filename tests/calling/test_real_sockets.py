@@ -1,0 +1,248 @@
+"""What the simulation lacks: threads, TLS, IPv6, and a process without the optional packages."""
+
+import asyncio
+import socket
+import ssl
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from datetime import UTC, datetime, timedelta
+
+import httpx
+import httpx2
+import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+
+from gossipgroups import InvalidValue, get_coordinator
+from gossipgroups.calling import AsyncGroupTransport, GroupTransport, Server
+from tests.calling.world import GROUP, config_of, reply
+from tests.support.process import run, spawned
+from tests.support.waiting import LIMIT, wait_until
+
+URL = "gossip:///calls?bind=127.0.0.1:0"
+
+
+@pytest.fixture
+def coordinator():
+    with get_coordinator(URL, "client", seeds=()) as coordinator:
+        yield coordinator
+
+
+@pytest.fixture
+def certificate(tmp_path):
+    """A file with a key, and a self-signed certificate for the group's name."""
+    key, now = ec.generate_private_key(ec.SECP256R1()), datetime.now(UTC)
+    name = x509.Name.from_rfc4514_string(f"CN={GROUP}")
+    builder = x509.CertificateBuilder(name, name, key.public_key(), 1, now - timedelta(1), now + timedelta(1))
+    builder = builder.add_extension(x509.SubjectAlternativeName([x509.DNSName(GROUP)]), critical=False)
+    pem = serialization.Encoding.PEM
+    private = key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
+    (path := tmp_path / "agents.pem").write_bytes(
+        private + builder.sign(key, hashes.SHA256()).public_bytes(pem)
+    )
+    return path
+
+
+def trusting(certificate):
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.load_verify_locations(certificate)
+    return context
+
+
+def mocked(coordinator, handler, http=httpx2, **options):
+    transport = GroupTransport(coordinator, GROUP, transport=http.MockTransport(handler), **options)
+    return http.Client(transport=transport)
+
+
+def has_ipv6():
+    try:
+        socket.create_server(("::1", 0), family=socket.AF_INET6).close()
+    except OSError:
+        return False
+    return True
+
+
+@pytest.mark.skipif(not has_ipv6(), reason="needs IPv6 on loopback")
+def test_thread_calls_a_server_in_another_thread_over_tls_and_ipv6(certificate, caplog):
+    async def echo(scope, receive, send):
+        await reply(send, f"{dict(scope['headers'])[b'host']} {scope['raw_path']} {scope['query_string']}")
+
+    with get_coordinator("gossip:///calls?bind=[::1]:0", "client", seeds=()) as coordinator:
+        server = Server(config_of(echo, host="::1", ssl_certfile=certificate), coordinator, GROUP)
+        (thread := threading.Thread(target=lambda: asyncio.run(server.serve()))).start()
+        try:
+            for http in (httpx, httpx2):
+                inner = http.HTTPTransport(verify=trusting(certificate))
+                with http.Client(transport=GroupTransport(coordinator, GROUP, transport=inner)) as client:
+                    response = client.get("https://agents/a%2Fb?q=%C3%A9", timeout=LIMIT)
+                assert response.text == "b'agents' b'/a%2Fb' b'q=%C3%A9'"
+        finally:
+            server.should_exit = True
+            thread.join()
+    assert "listens on" not in caplog.text
+
+
+MEMBER = """
+import sys, gossipgroups
+with gossipgroups.get_coordinator(sys.argv[1], "a") as coordinator:
+    coordinator.join_group("agents", {"port": int(sys.argv[2])}, create=True).get()
+    coordinator.wait_stopped().get()
+"""
+
+
+@contextmanager
+def member_for(listener, coordinator):
+    """Yield a process that publishes the test's port. A kill closes no connection, as on a lost machine."""
+    url = f"gossip://{coordinator.node.address}/calls?bind=127.0.0.1:0"
+    with spawned(sys.executable, "-c", MEMBER, url, str(listener.getsockname()[1])) as process:
+        yield process
+
+
+@pytest.mark.long
+@pytest.mark.skipif(sys.platform != "linux", reason="other systems discard unread data in `shutdown`")
+@pytest.mark.parametrize("scheme", ["http", "https"])
+def test_death_wakes_threads_and_spares_a_reply_that_has_arrived(coordinator, certificate, scheme):
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(certificate)
+    inner = httpx2.HTTPTransport(verify=trusting(certificate)) if scheme == "https" else None
+    transport, peers = GroupTransport(coordinator, GROUP, transport=inner), []
+
+    def open_call(head):
+        """Return the future response to a POST, whose server has sent only this much."""
+        future = threads.submit(client.send, client.build_request("POST", f"{scheme}://agents"), stream=True)
+        peer, _ = listener.accept()
+        peers.append(context.wrap_socket(peer, server_side=True) if scheme == "https" else peer)
+        peers[-1].recv(4096)
+        peers[-1].sendall(head)
+        return future
+
+    with (
+        socket.create_server(("127.0.0.1", 0)) as listener,
+        member_for(listener, coordinator) as process,
+        ThreadPoolExecutor() as threads,
+        httpx2.Client(transport=transport, timeout=httpx2.Timeout(LIMIT, read=2 * LIMIT)) as client,
+    ):
+        listener.settimeout(LIMIT)
+        unanswered = open_call(b"")
+        unframed = threads.submit(open_call(b"HTTP/1.1 200 OK\r\n\r\nhalf").result(LIMIT).read)
+        whole = open_call(b"HTTP/1.1 200 OK\r\ncontent-length: 5\r\n\r\n").result(LIMIT)
+        peers[-1].sendall(b"whole")
+        process.kill()
+        for future in (unanswered, unframed):
+            with pytest.raises(httpx2.TransportError, match=r"'a'.*declared dead"):
+                future.result(LIMIT)
+        assert whole.read() == b"whole"
+    for peer in peers:
+        peer.close()
+
+
+def test_transport_follows_each_run_of_its_coordinator_from_the_callers_thread():
+    threads = set()
+
+    def note_thread(*arguments):
+        threads.add(threading.current_thread())
+        return "key"
+
+    coordinator = get_coordinator(URL, "client", seeds=())
+    client = mocked(
+        coordinator,
+        lambda request: httpx2.Response(200, json=request.url.port),
+        where=note_thread,
+        key=note_thread,
+    )
+    for port in (1, 2):
+        with pytest.raises(httpx2.ConnectError, match=r"'agents'.*not running; start it"):
+            client.get("http://agents")
+        with coordinator:
+            coordinator.join_group(GROUP, {"port": port}, create=True).get()
+            assert client.get("http://agents").json() == port
+    assert threads == {threading.current_thread()}
+
+
+def test_waiting_thread_is_woken_by_a_member_and_by_the_stop():
+    coordinator, asked = get_coordinator(URL, "client", seeds=()), []
+    client = mocked(
+        coordinator, lambda request: httpx2.Response(200), where=lambda _, its: asked.append(1) or its["on"]
+    )
+    with ThreadPoolExecutor() as threads:
+
+        def waiting_call():
+            coordinator.update_capabilities(GROUP, {"port": 1, "on": False}).get()
+            asked.clear()
+            future = threads.submit(client.get, "http://agents", timeout=2 * LIMIT)
+            wait_until(lambda: asked)
+            return future
+
+        with coordinator:
+            coordinator.join_group(GROUP, create=True).get()
+            first = waiting_call()
+            coordinator.update_capabilities(GROUP, {"port": 1, "on": True})
+            assert first.result(LIMIT).is_success
+            second = waiting_call()
+        assert isinstance(second.exception(LIMIT), httpx2.ConnectError)
+
+
+def test_request_for_another_host_reaches_no_member(coordinator):
+    received = []
+    coordinator.join_group(GROUP, {"port": 1}, create=True).get()
+
+    def redirect(request):
+        received.append(request.headers["host"])
+        return httpx2.Response(307, headers={"location": "http://login.invalid/token"})
+
+    with pytest.raises(httpx2.UnsupportedProtocol, match=r"'login\.invalid'.*mounts="):
+        mocked(coordinator, redirect, host="LLM.internal").post("http://llm.internal", follow_redirects=True)
+    assert received == ["llm.internal"]
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"key": "user"},
+        {"where": asyncio.sleep},
+        {"host": "http://agents"},
+        {"host": "agents:8000"},
+        {"coordinator": None},
+        {"transport": httpx2.BaseTransport()},
+    ],
+)
+def test_invalid_argument_is_named(options):
+    with pytest.raises(InvalidValue, match=f"^'{next(iter(options))}'"):
+        AsyncGroupTransport(**{"coordinator": get_coordinator(URL), "group": GROUP, **options})
+
+
+def test_transport_of_the_wrong_kind_names_the_right_one():
+    client = httpx2.Client(transport=AsyncGroupTransport(get_coordinator(URL), GROUP))
+    for use in (client.__enter__, lambda: client.get("http://agents")):
+        with pytest.raises(AttributeError, match="give a Client a GroupTransport"):
+            use()
+
+
+def test_inner_transport_of_the_other_package_is_refused(coordinator):
+    coordinator.join_group(GROUP, {"port": 1}, create=True).get()
+    client = httpx2.Client(transport=GroupTransport(coordinator, GROUP, transport=httpx.BaseTransport()))
+    with pytest.raises(InvalidValue, match=r"pass httpx2\.HTTPTransport"):
+        client.get("http://agents")
+
+
+WITHOUT_PACKAGES = """
+import sys
+sys.modules.update(httpx=None, httpx2=None, uvicorn=None, anyio=None)
+import gossipgroups
+assert "gossipgroups.calling" not in sys.modules
+from gossipgroups import calling
+for use in (lambda: calling.Server, lambda: calling.GroupTransport(gossipgroups.get_coordinator(), "g")):
+    try:
+        use()
+    except ImportError as error:
+        print(error)
+"""
+
+
+@pytest.mark.long
+def test_missing_package_names_the_extra():
+    output = run([sys.executable, "-c", WITHOUT_PACKAGES], capture_output=True, text=True, check=True).stdout
+    assert output.count("pip install '.[calling]'") == 2

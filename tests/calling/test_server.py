@@ -1,0 +1,176 @@
+"""`Server` and `advertised`, in virtual time."""
+
+import asyncio
+import signal
+from contextlib import asynccontextmanager
+
+import anyio
+import httpx2
+import pytest
+import trio
+from sse_starlette import EventSourceResponse
+from starlette.applications import Starlette
+
+from gossipgroups import GossipError, MemberAlreadyJoined
+from gossipgroups.calling import Server, advertised
+from tests.calling.world import GROUP, client_of, config_of, simulated
+
+
+async def event_source(scope, receive, send):
+    """Sends an event a second, as many as the path says."""
+
+    async def events():
+        for _ in range(int(scope["path"][1:])):
+            await asyncio.sleep(1)
+            yield "x"
+
+    await EventSourceResponse(events())(scope, receive, send)
+
+
+def read_events(count):
+    async def program(coordinator):
+        async with client_of(httpx2, coordinator) as client:
+            try:
+                return (await client.get(f"/{count}")).text.count("x")
+            except httpx2.TransportError:
+                return "error"
+
+    return program
+
+
+@pytest.mark.parametrize("stop", ["signal", "should_exit"])
+@simulated
+async def test_event_stream_finishes_in_a_stop(world, stop):
+    world.serve("a", event_source)
+    if stop == "signal":
+        world.later(1, world.terminate, "a")
+    else:
+        world.later(1, lambda: setattr(world.servers["a"], "should_exit", True))
+    assert await world.call(read_events(6)) == 6
+    await trio.sleep(1)
+    assert "a" in world.exits
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("setting", "limit"), [(None, 8), (20, 20)])
+@simulated
+async def test_endless_event_stream_ends_with_an_error_at_the_limit(world, setting, limit, caplog):
+    world.serve("a", event_source, config={"timeout_graceful_shutdown": setting})
+    world.later(1, world.terminate, "a")
+    signalled = trio.current_time() + 2
+    assert await world.call(read_events(1000)) == "error"
+    await trio.sleep(1)
+    assert limit <= world.exits["a"] - signalled < limit + 1
+    assert f"1 open requests after {limit} s" in caplog.text
+
+
+@simulated
+async def test_servers_of_one_process_stop_together_and_then_call_the_programs_handler(world):
+    handled = []
+
+    async def two_servers(coordinator):
+        signal.signal(signal.SIGTERM, lambda *_: handled.append(len(finished)))
+        finished = []
+
+        async def serve(name):
+            await Server(config_of(event_source), coordinator, GROUP, name).serve()
+            finished.append(name)
+
+        await asyncio.gather(serve("x"), serve("y"))
+
+    async def program(coordinator):
+        streams = asyncio.gather(read_events(3)(coordinator), read_events(6)(coordinator))
+        await asyncio.sleep(2)
+        assert not await coordinator.get_members(GROUP)
+        return await streams
+
+    world.start("a", two_servers)
+    world.later(1, world.terminate, "a")
+    assert await world.call(program) == [3, 6]
+    await trio.sleep(1)
+    assert handled == [1]
+
+
+@simulated
+async def test_limit_also_holds_while_the_leave_cannot_converge(world):
+    world.serve("a", config={"timeout_graceful_shutdown": 2})
+    await trio.sleep(1)
+    world.network.partition(["a"])
+    world.servers["a"].should_exit = True
+    await trio.sleep(2.5)
+    assert not world.servers["a"].servers[0].is_serving()
+
+
+@simulated
+async def test_config_of_a_stopped_server_can_serve_event_streams_again(world):
+    config = config_of(event_source, timeout_graceful_shutdown=5)
+
+    async def program(coordinator):
+        for _ in range(2):
+            server = Server(config, coordinator, GROUP)
+            serving = asyncio.create_task(server.serve())
+            assert await read_events(1)(coordinator) == 1
+            server.should_exit = True
+            await serving
+
+    await world.call(program)
+    assert config.timeout_graceful_shutdown == 5
+
+
+@simulated
+async def test_update_keeps_other_capabilities_and_is_harmless_at_any_time(world):
+    async def program(coordinator):
+        server = Server(config_of(event_source, port=80), coordinator, GROUP, "agent", skill="ocr")
+        await server.update(load=1)
+        serving = asyncio.create_task(server.serve())
+        await asyncio.sleep(1)
+        with pytest.raises(GossipError):
+            server.update(load=object())
+        server.update(zone="b")
+        await server.update(load=3)
+        expected = {"skill": "ocr", "port": 80, "load": 3, "zone": "b"}
+        assert await coordinator.get_member_capabilities(GROUP, "agent") == expected
+
+        server.should_exit = True
+        await asyncio.sleep(0.5)
+        async with coordinator.membership(GROUP, "successor", member_id="agent"):
+            await server.update(load=4)
+            await serving
+            assert await coordinator.get_member_capabilities(GROUP, "agent") == "successor"
+
+    await world.call(program)
+
+
+@simulated
+async def test_refused_duplicate_shuts_down_and_leaves_the_running_server_alone(world):
+    stages = []
+
+    @asynccontextmanager
+    async def lifespan(app):
+        yield
+        stages.append("shut down")
+
+    async def program(coordinator):
+        config = config_of(Starlette(lifespan=lifespan), lifespan="on")
+        with pytest.raises(MemberAlreadyJoined):
+            await Server(config, coordinator, GROUP, "billing").serve()
+        return await coordinator.get_members(GROUP)
+
+    world.serve("a", member_id="billing")
+    assert await world.call(program) == {"billing"}
+    assert stages == ["shut down"]
+
+
+@pytest.mark.parametrize("backend", ["asyncio", "trio"])
+@simulated
+async def test_cancelled_block_leaves_and_waits_for_requests_on_their_way(world, backend):
+    async def program(coordinator):
+        started = anyio.current_time()
+        with anyio.move_on_after(2):
+            async with advertised(coordinator, GROUP, {"port": 1}):
+                assert (await anext(coordinator.views(GROUP))).members == {"client"}
+                await anyio.sleep_forever()
+        assert not (await anext(coordinator.views(GROUP))).members
+        assert 3 <= anyio.current_time() - started < 3.5
+
+    await world.call(program, backend)
