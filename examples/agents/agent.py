@@ -13,7 +13,6 @@ import asyncio
 import logging
 import socket
 from collections.abc import Callable
-from contextlib import suppress
 
 import uvicorn
 from a2a.helpers import new_text_message
@@ -26,8 +25,8 @@ from a2a.types import AgentCapabilities, AgentCard, AgentInterface, AgentSkill
 from a2a.utils.errors import UnsupportedOperationError
 from starlette.applications import Starlette
 
-from examples.calling.recipe import Server
-from gossipgroups import BlockingCoordinator, GroupNotCreated, MemberNotJoined, get_coordinator
+from gossipgroups import Address, get_coordinator
+from gossipgroups.calling import Server
 
 GROUP = "agents"
 REPORT_INTERVAL = 1.0
@@ -83,14 +82,12 @@ class Reviewer(AgentExecutor):
         raise UnsupportedOperationError
 
 
-async def report_load(coordinator: BlockingCoordinator, server: Server, reviewer: Reviewer) -> None:
+async def report_load(server: Server, reviewer: Reviewer) -> None:
     """Publish the agent's task count whenever it changes."""
     while True:
         await asyncio.sleep(REPORT_INTERVAL)
         if reviewer.tasks != server.capabilities["load"]:
-            server.capabilities["load"] = reviewer.tasks
-            with suppress(GroupNotCreated, MemberNotJoined):  # the agent is starting or stopping
-                await coordinator.update_capabilities(GROUP, server.capabilities)
+            await server.update(load=reviewer.tasks)
 
 
 def create_app(name: str, url: str, skills: list[str], reviewer: Reviewer) -> Starlette:
@@ -116,11 +113,11 @@ async def serve(cluster: str, name: str, skills: list[str], host: str) -> None:
     """Run the agent until the process is terminated."""
     async with get_coordinator(cluster, name) as coordinator, asyncio.TaskGroup() as tasks:
         listener = socket.create_server((host, 0))  # the agent card needs the port
-        url = f"http://{coordinator.node.address.host}:{listener.getsockname()[1]}/"
+        url = f"http://{Address(coordinator.node.address.host, listener.getsockname()[1])}/"
         reviewer = Reviewer()
         config = uvicorn.Config(create_app(name, url, skills, reviewer), log_level="warning")
         server = Server(config, coordinator, GROUP, url=url, skills=skills, load=0)
-        reporting = tasks.create_task(report_load(coordinator, server, reviewer))
+        reporting = tasks.create_task(report_load(server, reviewer))
         await server.serve([listener])
         reporting.cancel()
     logging.getLogger("a2a").setLevel(logging.ERROR)  # version 1.0 warns when the exit cancels its idle tasks

@@ -26,8 +26,8 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-from examples.calling.recipe import Clients, Server
 from gossipgroups import get_coordinator
+from gossipgroups.calling import Clients, Server
 from gossipgroups.testing import Schedule
 from gossipgroups.testing.strategies import PATIENT, schedules
 

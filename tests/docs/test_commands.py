@@ -1,7 +1,6 @@
 """Runs the samples that `test_pages.py` only imports, or checks against `--help`."""
 
 import re
-import shutil
 import subprocess
 import sys
 
@@ -82,7 +81,6 @@ def test_property_test_passes(tmp_path):
 
 
 def test_longer_search_finds_the_tutorials_test(tmp_path):
-    shutil.copy(ROOT / "examples" / "calling" / "recipe.py", tmp_path)
     for name in ("agent.py", "client.py", "test_agents.py"):
         code = sample("tutorial.md", f"# {name}").code
         (tmp_path / name).write_text(re.sub(r"max_examples=\d+", "max_examples=2", code), "utf-8")

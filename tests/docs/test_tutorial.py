@@ -2,7 +2,6 @@
 
 import os
 import re
-import shutil
 import subprocess
 import sys
 from contextlib import ExitStack
@@ -24,7 +23,6 @@ def lines_of(output):
 @pytest.mark.parametrize("page", ["tutorial.md", "groups.md"])
 def test_commands_print_what_the_page_shows(shell, tmp_path, page):
     folder, shown = tmp_path / "checkout", ""
-    shutil.copy(ROOT / "examples" / "calling" / "recipe.py", folder)
     # As in a terminal, each line must be one write, so that the lines of two agents cannot mix.
     (folder / "sitecustomize.py").write_text("import sys; sys.stdout.reconfigure(line_buffering=True)")
     shell('unset PYTHONUNBUFFERED; export PYTHONPATH="$PWD:$PYTHONPATH"')
@@ -47,7 +45,6 @@ def test_commands_print_what_the_page_shows(shell, tmp_path, page):
 def test_client_reaches_the_agent_on_the_other_host(lab, tmp_path):
     """The hosts have Debian's hosts file, and share a directory instead of `scp`."""
     blocks = blocks_of(ROOT / "docs" / "tutorial.md")
-    shutil.copy(ROOT / "examples" / "calling" / "recipe.py", tmp_path)
     for block in blocks:
         if block.language == "python":
             (tmp_path / block.code.split()[1]).write_text(block.code, "utf-8")

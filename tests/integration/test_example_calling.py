@@ -1,4 +1,4 @@
-"""The recipe for calling members, with real uvicorn and httpx on simulated sockets."""
+"""Programs with the names of examples/calling/recipe.py: real uvicorn and httpx on simulated sockets."""
 
 import asyncio
 import os
