@@ -163,7 +163,9 @@ async def websocket(coordinator):
             await connection.send(call)
             return [part async for part in connection]
 
-    async with Clients(coordinator, "agents", connect, (OSError, websockets.WebSocketException)) as clients:
+    async with Clients(
+        coordinator, "agents", connect, (OSError, websockets.ConnectionClosedError)
+    ) as clients:
         yield request
 
 
