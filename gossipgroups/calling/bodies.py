@@ -66,7 +66,7 @@ class SyncBody(Body):
     def __iter__(self) -> Iterator[bytes]:
         try:
             yield from self._stream
-            if self._exchange.call.lost.done() and not self._has_framing():
+            if self._exchange.call.is_cut_off and not self._has_framing():
                 raise self._exchange.loss_error()  # the transport's own shutdown looked like the end
         except Exception as error:
             self._exchange.fail(error)

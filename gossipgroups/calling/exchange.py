@@ -173,7 +173,8 @@ class Exchange:
         http = self.http
         if not isinstance(error, http.TransportError):
             return
-        reason = "its node was declared dead" if self.call.lost.done() else describe_error(error)
+        is_dead = self.call.is_cut_off or self.call.lost.done()
+        reason = "its node was declared dead" if is_dead else describe_error(error)
         if not isinstance(error, http.PoolTimeout | http.LocalProtocolError | http.UnsupportedProtocol):
             self._record(Failure(reason, is_outage=True))
         self._has_outcome = True

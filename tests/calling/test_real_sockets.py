@@ -6,7 +6,7 @@ import ssl
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from datetime import UTC, datetime, timedelta
 
 import httpx
@@ -115,11 +115,13 @@ def test_death_wakes_threads_and_spares_a_reply_that_has_arrived(coordinator, ce
         future = threads.submit(client.send, client.build_request("POST", f"{scheme}://agents"), stream=True)
         peer, _ = listener.accept()
         peers.append(context.wrap_socket(peer, server_side=True) if scheme == "https" else peer)
+        closing.enter_context(peers[-1])
         peers[-1].recv(4096)
         peers[-1].sendall(head)
         return future
 
     with (
+        ExitStack() as closing,
         socket.create_server(("127.0.0.1", 0)) as listener,
         member_for(listener, coordinator) as process,
         ThreadPoolExecutor() as threads,
@@ -135,8 +137,6 @@ def test_death_wakes_threads_and_spares_a_reply_that_has_arrived(coordinator, ce
             with pytest.raises(httpx2.TransportError, match=r"'a'.*declared dead"):
                 future.result(LIMIT)
         assert whole.read() == b"whole"
-    for peer in peers:
-        peer.close()
 
 
 def test_transport_follows_each_run_of_its_coordinator_from_the_callers_thread():
