@@ -14,6 +14,8 @@ from typing import NamedTuple
 
 FIRST_PAUSE, MAX_PAUSE = 1.0, 30.0
 """For how long a member is avoided. The first pause outlasts the delay before an SDK's retry."""
+PAUSE_FACTOR = 4
+"""Each failed probe is a caller's request, so the pause grows quickly."""
 PERSISTENT_FAILURES = 3
 """After this many failures in a row, a member is reported, and may lose its keys."""
 MAX_COINCIDENCE = 0.001
@@ -51,7 +53,7 @@ class Health:
     """One client's circuit breaker for one member.
 
     A failure starts a pause, in which other members are preferred. After the pause, one call is a probe, and
-    starts a pause that is twice as long. Any success ends the pause.
+    starts a longer pause. Any success ends the pause.
     """
 
     failures: int = 0
@@ -70,7 +72,7 @@ class Health:
         """Note that a call begins."""
         is_probe = self.pause > 0 and now >= self.avoided_until
         if is_probe:
-            self._start_pause(2 * self.pause, now)
+            self._start_pause(PAUSE_FACTOR * self.pause, now)
 
     def record_success(self) -> bool:
         """Note a call that succeeded. Return whether the member has recovered from a reported fault."""

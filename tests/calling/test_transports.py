@@ -48,9 +48,9 @@ async def test_requests_are_spread_and_an_unsent_post_goes_elsewhere(world, http
 async def test_failing_member_is_avoided_reported_and_used_again(world, caplog):
     async def program(coordinator):
         async with client_of(httpx2, coordinator) as client:
-            during = await names_of(client, 25, interval=0.2)
+            during = await names_of(client, 20, interval=0.4)
             world.statuses.clear()
-            await asyncio.sleep(4)
+            await asyncio.sleep(15)
             return during, await names_of(client, 6)
 
     caplog.set_level(logging.INFO, "gossipgroups.calling")

@@ -49,7 +49,7 @@ def test_failing_member_is_avoided_reported_once_and_used_after_it_recovers(seed
 
     calls, warnings = run(seed, size, outcome, end + MAX_PAUSE + 20, interval=0.25)
     times = [now for now, name in calls if name == "0"]
-    assert sum(now < end for now in times) <= 6 + end / MAX_PAUSE
+    assert sum(now < end for now in times) <= 5 + end / MAX_PAUSE
     assert [name for _, name in warnings] == ["0"]
     assert sum(now > end + MAX_PAUSE for now in times) >= 60 // size
 
@@ -63,7 +63,7 @@ def test_errors_that_all_members_return_starve_none(seed, rate):
 
 
 def test_member_that_fails_on_and_off_does_not_flood_the_log():
-    _, warnings = run(1, 2, lambda name, now: OUTAGE if name == "0" and now % 10 < 5 else None, 600, 0.2)
+    _, warnings = run(1, 2, lambda name, now: OUTAGE if name == "0" and now % 40 < 20 else None, 600, 0.2)
     assert len(warnings) > 1
     assert all(later - earlier >= WARNING_INTERVAL for (earlier, _), (later, _) in pairwise(warnings))
 
