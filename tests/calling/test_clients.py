@@ -20,6 +20,7 @@ async def name_of(member):
     return member.name
 
 
+@pytest.mark.long
 @in_both
 @simulated
 async def test_block_outlasts_the_timeout_and_a_leave_but_not_a_lost_machine(world, backend):

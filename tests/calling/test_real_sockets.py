@@ -65,6 +65,7 @@ def has_ipv6():
     return True
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not has_ipv6(), reason="needs IPv6 on loopback")
 def test_thread_calls_a_server_in_another_thread_over_tls_and_ipv6(certificate, caplog):
     async def echo(scope, receive, send):

@@ -38,6 +38,7 @@ def read_events(count):
     return program
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("stop", ["signal", "should_exit"])
 @simulated
 async def test_event_stream_finishes_in_a_stop(world, stop):

@@ -83,6 +83,7 @@ async def test_member_that_hangs_is_avoided_by_a_caller_that_cancels(world):
     assert await world.call(program) == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("method", "deliveries"), [("GET", 2), ("POST", 1), ("PUT", 1)])
 @simulated
 async def test_only_a_get_that_was_cut_off_is_repeated(world, method, deliveries):
@@ -118,6 +119,7 @@ async def test_call_to_a_lost_machine_ends_with_its_node(world, http, backend, p
     await world.call(program, backend)
 
 
+@pytest.mark.long
 @everywhere
 @simulated
 async def test_reply_that_has_arrived_outlives_its_node(world, http, backend):
