@@ -19,7 +19,7 @@ from sims.calling.traffic import ROUTES
 from sims.processes.progress import open_progress
 
 RATE = 40
-"""Requests a second by each route."""
+"""Requests a second by each route. A caller that is short of CPU time sends fewer."""
 SETTLING_SECONDS = (1.0, 2.0)
 """The range of the pause before a fault. It is random, so that no fault is in step with probes or checks."""
 SLOW_SECONDS = 1.0
@@ -119,6 +119,6 @@ def table(requests: dict[str, list[Request]], version: str, rounds: int, seconds
             for name, observed in requests.items()
             for route in ROUTES
         ),
-        f"Sums of {counted(rounds, 'round')} of {seconds:g} s, with {len(MEMBERS)} members and {RATE} POSTs "
-        f"a second that take {CALL_SECONDS:g} s. Slow requests succeeded after over {SLOW_SECONDS:g} s.",
+        f"Sums of {counted(rounds, 'round')} of {seconds:g} s, with {len(MEMBERS)} members and up to {RATE} "
+        f"POSTs a second that take {CALL_SECONDS:g} s. Slow ones succeeded after over {SLOW_SECONDS:g} s.",
     )
