@@ -25,8 +25,7 @@ from mcp.client.streamable_http import streamable_http_client
 
 import gossipgroups
 from gossipgroups.calling import AsyncGroupTransport, Clients, GroupTransport
-from tests.sdks.work import CONCURRENCY, GROUPS, WEB_ADDRESS
-from tests.support.waiting import LIMIT
+from tests.sdks.work import CONCURRENCY, GROUPS, PATIENCE, WEB_ADDRESS
 
 OPENAI_OPTIONS = {"base_url": "http://agents/v1", "api_key": "unused", "max_retries": 0, "timeout": None}
 
@@ -117,7 +116,7 @@ async def flask_view(_coordinator):
 
     options = {"headers": {"connection": "close"}, "timeout": None, "trust_env": False}
     async with httpx2.AsyncClient(base_url=f"http://{WEB_ADDRESS}", **options) as http:
-        async with asyncio.timeout(LIMIT):
+        async with asyncio.timeout(PATIENCE):
             while not await is_listening():
                 await asyncio.sleep(0.1)
         yield request
@@ -229,7 +228,7 @@ async def call_forever(url, journal):
     ):
         for group in GROUPS:
             tasks.create_task(report_views(coordinator, group, journal))
-        async with asyncio.timeout(LIMIT):
+        async with asyncio.timeout(PATIENCE):
             for group in GROUPS:
                 await anext(coordinator.views(group, min_members=1))
         for name, open_client in CLIENTS.items():

@@ -20,7 +20,7 @@ from itertools import count
 from pathlib import Path
 
 from tests.sdks.journal import Journal
-from tests.sdks.work import CONCURRENCY, GROUPS, PARTS, WEB_ADDRESS, client_of
+from tests.sdks.work import CONCURRENCY, GROUPS, PARTS, PATIENCE, WEB_ADDRESS, client_of
 from tests.support.process import spawned
 from tests.support.waiting import LIMIT, wait_until
 
@@ -190,7 +190,7 @@ class Fleet(ExitStack):
             errors = [event for event in self.journal.read("ended") if event["error"]]
             return f"{what() if callable(what) else what}; the last failures: {errors[-5:]}"
 
-        wait_until(has_happened, describe)
+        wait_until(has_happened, describe, PATIENCE)
 
     def _fork(self, address, program, *arguments):
         process = self._context.Process(

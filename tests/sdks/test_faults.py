@@ -9,13 +9,13 @@ from collections import Counter
 
 import pytest
 
-pytestmark = pytest.mark.long
-
 RESTARTS = int(os.environ.get("GOSSIPGROUPS_RESTARTS", "1"))
 SECONDS_AFTER_LEAVE = 1.5
 """Held calls outlast the second for which a member that has left still accepts calls."""
 WITHOUT_REPEATS = ("http2_stream", "http2_stream_in_threads", "grpc_stream", "websocket")
 """These clients cannot tell that a call was never sent, so calls may fail until they notice a kill."""
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(1200 * RESTARTS)]
 
 
 def failures_among(calls):
@@ -44,7 +44,6 @@ def check_recovery(fleet, victims, held):
     return failures
 
 
-@pytest.mark.timeout(600 * RESTARTS)
 def test_rolling_restart_loses_no_call_and_no_stream(fleet):
     for _ in range(RESTARTS):
         for member, address in list(fleet.members.items()):

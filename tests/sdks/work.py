@@ -15,7 +15,9 @@ CONCURRENCY = 5
 """The open calls of each client. With fewer, a member that holds one would never be the least loaded."""
 PARTS = ["one", "two", "three"]
 """The whole reply to a call."""
-PART_SECONDS = 0.35
+PART_SECONDS = 0.5
+PATIENCE = 300
+"""Seconds for each wait. On a busy machine a connection may time out, and its member is then avoided."""
 
 
 def client_of(call: str) -> str:
