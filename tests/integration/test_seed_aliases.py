@@ -1,6 +1,7 @@
 """A seed that is named by an address that it does not advertise, in virtual time."""
 
 from contextlib import asynccontextmanager
+from random import Random
 
 import pytest
 import trio
@@ -55,6 +56,22 @@ async def test_new_seed_behind_the_alias_of_a_live_one_is_found_promptly(kind, a
         hosts.network._udp.translation._machines[alias] = "10.0.0.3"
         await trio.sleep(1.4)
         assert {node.name for node in worker.nodes()} == {"seed", "worker", "next"}
+
+
+async def test_cookie_from_an_alias_is_accepted_once(autojump_clock):
+    async with aliased_seed("address") as (hosts, alias):
+        worker, sent = await hosts.start("worker", seeds=[alias]), []
+        await trio.sleep(3)
+        udp = hosts.network._udp
+        udp.on_send = sent.append
+        await trio.sleep(3)
+        udp.on_send = None
+        await trio.sleep(0.1)
+        replies = [packet for packet in sent if packet.target == worker.node.address]
+        for packet in replies:
+            udp.send(packet, len(packet.datagram), Random(0))
+        await trio.sleep(0.1)
+        assert worker.stats()["refused"]["replayed"] == len(replies)
 
 
 async def test_node_that_advertises_a_wrong_address_joins_no_group(autojump_clock):

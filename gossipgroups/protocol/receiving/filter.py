@@ -35,7 +35,7 @@ from gossipgroups.protocol.wire.cookies import Cookies
 from gossipgroups.protocol.wire.header import Header, Message
 from gossipgroups.protocol.wire.messages import Buckets, Cookie, Hashes, Ping, Proof, Repair, Rumours, Want
 from gossipgroups.protocol.wire.outbox import Outbox
-from gossipgroups.protocol.wire.window import Window
+from gossipgroups.protocol.wire.window import WINDOW, Window
 
 FOR_ANOTHER, UNPROVED, ELSEWHERE, REPLAYED = "for another", "unproved", "elsewhere", "replayed"
 """Drop reasons, as counted in `Coordinator.stats()`."""
@@ -179,7 +179,7 @@ class DatagramFilter:
                 self._reply_to_possible_clone(message, registered, validated, now)
             raise BadPacket(ELSEWHERE)
 
-        sender = self._record_number(sender, message)
+        sender = self.record_number(message)
         if is_start:
             sender.start_address, sender.start_ends = source, now + START_LINGER
         if registered is None:
@@ -189,6 +189,23 @@ class DatagramFilter:
             sender.other_address = source
         if validated is not None:
             self.set_validated(validated)
+
+    def record_number(self, message: Message) -> _Sender:
+        """Record a sequence number or raise `BadPacket`. Return the sender, which may be new."""
+        sender = self._senders.get(message.sender)
+        if sender is None:
+            sender = self._add(message.sender)
+            if self._has_dropped:
+                # The sender may have been evicted earlier, so lower numbers could be replays.
+                sender.begin_at(message.number)
+        if not sender.accept(message.number):
+            raise BadPacket(REPLAYED)
+        return sender
+
+    def is_far_ahead(self, message: Message) -> bool:
+        """Return whether a sequence number would move its sender's replay window past all earlier ones."""
+        sender = self._senders.get(message.sender)
+        return sender is not None and message.number - sender.highest >= WINDOW
 
     def make_cookie(self, peer: Peer, now: float) -> bytes:
         """Return an encoded section that asks a peer to validate its address."""
@@ -215,17 +232,6 @@ class DatagramFilter:
         self._unknown.pop(node_id, None)
         if self._drop(node_id):
             self._cookies.renew()
-
-    def _record_number(self, sender: _Sender | None, message: Message) -> _Sender:
-        """Record a sequence number or raise `BadPacket`. Return the sender, which may be new."""
-        if sender is None:
-            sender = self._add(message.sender)
-            if self._has_dropped:
-                # The sender may have been evicted earlier, so lower numbers could be replays.
-                sender.begin_at(message.number)
-        if not sender.accept(message.number):
-            raise BadPacket(REPLAYED)
-        return sender
 
     def _registered_address(self, node_id: NodeId) -> Address | None:
         register = self._replica.nodes.get(node_id)
