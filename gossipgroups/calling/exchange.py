@@ -97,6 +97,7 @@ class Exchange:
                 raise self.http.ConnectError(self._router.explain_absence(self._route.where))
             return False
         self.call = self._router.begin(member, now)
+        self._connect_timeout = max(self._connect_timeout, member.connect_timeout)
         self._is_connecting = self._has_sent = self._has_outcome = False
         if self._session is not None and self._request.method == "POST":
             self._route.session_posts[self.call] = self._session
@@ -150,9 +151,12 @@ class Exchange:
         has_attempts = len(self._tried) < ATTEMPTS
         if not self._is_unsent(error):
             return has_attempts and self._is_safe_to_repeat(error)
-        if isinstance(error, self.http.ConnectTimeout) and self.remaining > 0:
-            self._connect_timeout *= 2
-        else:
+        is_timeout = isinstance(error, self.http.ConnectTimeout)
+        if is_timeout:
+            self._connect_timeout = min(2 * self._connect_timeout, self._patience)
+            # Otherwise every probe of a distant member would time out too, and it would be avoided for ever.
+            self.call.member.connect_timeout = self._connect_timeout
+        if not is_timeout or self.remaining <= 0:
             self._refusing.add(self.call.member)
         return has_attempts or self.remaining > 0
 

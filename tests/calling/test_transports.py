@@ -45,6 +45,25 @@ async def test_requests_are_spread_and_an_unsent_post_goes_elsewhere(world, http
 
 
 @simulated
+async def test_member_whose_connections_take_long_is_not_avoided_for_ever(world):
+    async def connect_slowly_to_b(request):
+        name = "b" if request.url.host == world.network.address("b") else "a"
+        if name == "b" and request.extensions["timeout"]["connect"] < 3:
+            raise httpx2.ConnectTimeout("")
+        return httpx2.Response(200, text=name)
+
+    async def program(coordinator):
+        async with client_of(
+            httpx2, coordinator, transport=httpx2.MockTransport(connect_slowly_to_b)
+        ) as client:
+            return await names_of(client, 12, interval=0.5)
+
+    world.serve("a")
+    world.serve("b")
+    assert set((await world.call(program))[-4:]) == {"a", "b"}
+
+
+@simulated
 async def test_failing_member_is_avoided_reported_and_used_again(world, caplog):
     async def program(coordinator):
         async with client_of(httpx2, coordinator) as client:
