@@ -24,6 +24,7 @@ from gossipgroups.testing.threads.python_internals import GETADDRINFO, current_f
 from gossipgroups.testing.threads.turns import NotSimulated, clock_offset, here
 from gossipgroups.transport.network import current_network
 
+_ADVICE = "mock it, or pass sockets=True if it is Python's non-blocking TCP over IPv4"
 _AUDIT_EVENTS = frozenset(("socket.bind", "socket.connect", "socket.sendmsg", "socket.sendto"))
 """Their arguments are the socket and the address. `connect_ex` counts as `connect`."""
 
@@ -61,11 +62,11 @@ def _check(action: str, targets: list[str]) -> None:
         refuse(f"cannot simulate {action}; only Python's non-blocking TCP over IPv4 is supported, so mock it")
     problem = f"the program uses a real socket for {action}"
     if target := next(filter(hosts.is_simulated, targets), None):
-        message = f"{problem}, which cannot reach the simulated host {target}; pass sockets=True, or mock it"
+        message = f"{problem}, which cannot reach the simulated host {target}; {_ADVICE}"
         warn(message)
         raise OSError(errno.EHOSTUNREACH, message)
     if clock_offset.get() is not None:
-        warn(f"{problem}, which faults do not affect; pass sockets=True, mock it, or filter this warning")
+        warn(f"{problem}, which faults do not affect; filter this warning, {_ADVICE}")
 
 
 def _check_method(name: str, sock: socket.socket, args: tuple[Any, ...]) -> None:
