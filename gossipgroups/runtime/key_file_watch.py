@@ -100,7 +100,8 @@ async def _apply_changes(
             for key_id in set(known.ids if known else ()).difference(ring.ids):
                 if users := get_snapshot().sealing_with(key_id):
                     logger.warning(
-                        "removed key %(key)s is still used by %(nodes)s, whose datagrams will be dropped",
+                        "removed key %(key)s is still used by %(nodes)s, whose datagrams will be dropped "
+                        "until they use another key",
                         coordinator=name,
                         key=key_id,
                         nodes=name_list(users),

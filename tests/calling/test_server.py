@@ -11,7 +11,7 @@ import trio
 from sse_starlette import EventSourceResponse
 from starlette.applications import Starlette
 
-from gossipgroups import GossipError, MemberAlreadyJoined
+from gossipgroups import GossipError, InvalidValue, MemberAlreadyJoined, get_coordinator
 from gossipgroups.calling import Server, advertised
 from tests.calling.world import GROUP, client_of, config_of, simulated
 
@@ -175,3 +175,11 @@ async def test_cancelled_block_leaves_and_waits_for_requests_on_their_way(world,
         assert 3 <= anyio.current_time() - started < 3.5
 
     await world.call(program, backend)
+
+
+def test_application_in_place_of_a_config_is_refused():
+    async def app(scope, receive, send):
+        pass
+
+    with pytest.raises(InvalidValue, match=r"pass uvicorn\.Config"):
+        Server(app, get_coordinator("gossip://", "a"), GROUP)
