@@ -3,15 +3,9 @@
 Plays the named clusters, or all of them. Exits with status 1 if a row is missing, or is worse than in a
 baseline without a reason in sims/scorecard/baselines/reasons.toml.
 
-A figure is worse if its mean has lost more than both its tolerance and four standard errors, or if
-every seed is worse than every seed of the baseline by more than the tolerance. One error or doubled shard is
-worse than a baseline without any.
-
-A seed always gives the same figures, but any change to the traffic acts like new seeds, and one lost
-datagram can multiply a figure. In 200 random splits of the baselines, a single round of unchanged code looked
-worse in 18 %. A cluster that looks worse therefore plays on, and fails only if it still does after two and
-three rounds. That leaves false alarms in 1 % of the splits (4 % with --rounds 3), and finds five or six of
-the seven rows that are worse in 0.5.0 than in 0.4.0.
+A figure is worse if it has lost more than both its tolerance and its noise. A cluster that looks worse plays
+on, for up to three rounds. sims/scorecard/README.md has the rules, the resolution and the rate of false
+alarms.
 """
 
 from __future__ import annotations
@@ -25,16 +19,20 @@ import click
 from gossipgroups.formatting.text import counted
 from gossipgroups.testing.sweep import Where, options
 from sims.scorecard.archive import CommitUnavailable
-from sims.scorecard.clusters import CLUSTERS
+from sims.scorecard.calibration import count_false_alarms, find_misses
+from sims.scorecard.clusters import CLUSTERS, belongs_in
 from sims.scorecard.commit import play_commit
 from sims.scorecard.play import list_cases, play_cases
 from sims.scorecard.reasons import Reason, Subject, load_reasons
-from sims.scorecard.report import describe, tabulate
+from sims.scorecard.report import describe, describe_calibration, describe_small_steps, tabulate
 from sims.scorecard.rounds import play_and_confirm
-from sims.scorecard.scores import Scores, cluster_of, load_baselines, load_scores, save_scores
-from sims.scorecard.verdicts import find_differences, find_missing_rows
+from sims.scorecard.scores import Scores, cluster_of, load_baselines, load_scores, newest_release, save_scores
+from sims.scorecard.verdicts import find_differences, find_missing_rows, find_newer_clusters, find_small_steps
 from sims.scripts.catalogue import announce
 from sims.scripts.command import LongCommand
+
+TRIALS = 200
+"""The number of bootstrap samples, and of splits, in a calibration."""
 
 
 @click.command(
@@ -42,7 +40,7 @@ from sims.scripts.command import LongCommand
 )
 @click.argument("clusters", nargs=-1, type=click.Choice(list(CLUSTERS)), metavar="[CLUSTER]...")
 @click.option("--max-nodes", type=click.IntRange(3), help="Unless clusters are named, play none larger.")
-@click.option("--rounds", type=click.IntRange(1), default=1, show_default=True, help="Each has 2 to 5 seeds.")
+@click.option("--rounds", type=click.IntRange(1), default=1, show_default=True, help="Each has 1 to 4 seeds.")
 @click.option("--first-seed", type=click.IntRange(0), default=1, show_default=True)
 @click.option("--commit", help="Play the library of this commit instead of the working tree's.")
 @click.option(
@@ -59,6 +57,11 @@ from sims.scripts.command import LongCommand
 )
 @click.option("--save", type=click.Path(dir_okay=False, writable=True, path_type=Path), help="Save the run.")
 @click.option("--verbose", is_flag=True, help="Print false failures, warnings and errors.")
+@click.option(
+    "--calibrate",
+    is_flag=True,
+    help="Print the resolution and false alarms of the newest baseline, or of --against. Plays nothing.",
+)
 @options
 def main(  # noqa: PLR0913  (one per option)
     *,
@@ -71,10 +74,15 @@ def main(  # noqa: PLR0913  (one per option)
     load: tuple[Path, ...],
     save: Path | None,
     verbose: bool,
+    calibrate: bool,
     where: Where,
 ) -> None:
     if commit and (load or where.dask):
         raise click.UsageError(f"cannot play commit {commit} with --load or --dask; omit one of the options")
+    if calibrate and (commit or load or save):
+        raise click.UsageError(
+            "cannot calibrate with --commit, --load or --save; name a saved run with --against"
+        )
     if save and not save.parent.is_dir():
         raise click.UsageError(f"cannot save to {save}: its directory is missing; create it first")
 
@@ -88,6 +96,10 @@ def main(  # noqa: PLR0913  (one per option)
         stored = load_baselines()
         reasons = load_reasons(stored)
         baselines = {name: _find_baseline(name, stored) for name in against or stored}
+        if calibrate:
+            for name in against or [newest_release(stored)]:
+                _calibrate(name, baselines[name], clusters)
+            return
         if load:
             scores = _merge_runs(load, clusters)
         else:
@@ -122,6 +134,14 @@ def _merge_runs(paths: Sequence[Path], clusters: Sequence[str]) -> Scores:
     }
 
 
+def _calibrate(name: str, baseline: Scores, clusters: Sequence[str]) -> None:
+    if missing := set(clusters) - set(map(cluster_of, baseline)):
+        raise ValueError(f"cannot calibrate cluster {min(missing)}: {name} lacks it; name another baseline")
+    rows = {row: baseline[row] for row in baseline if not clusters or cluster_of(row) in clusters}
+    alarms = count_false_alarms(rows, TRIALS)
+    click.echo("\n".join(describe_calibration(name, list(find_misses(rows, TRIALS)), alarms)))
+
+
 def _report(scores: Scores, baselines: Mapping[str, Scores], reasons: Mapping[Subject, Reason]) -> bool:
     """Print the comparison with the failures last, and return whether there are none."""
     click.echo(tabulate(scores).text())
@@ -135,7 +155,14 @@ def _report(scores: Scores, baselines: Mapping[str, Scores], reasons: Mapping[Su
         f"{len(scores)} rows against {', '.join(baselines)}: "
         f"{len(failed)} worse without a reason, {len(excused)} with one"
     )
-    click.echo("\n".join([*map(describe, differences), summary, *missing]))
+    steps = describe_small_steps(find_small_steps(scores, baselines))
+    skipped = [
+        f"skipping {cluster} against {name}, which has no faults in sequence"
+        for name, baseline in baselines.items()
+        for cluster in sorted(find_newer_clusters(scores, baseline))
+        if belongs_in(cluster, name)
+    ]
+    click.echo("\n".join([*skipped, *steps, *map(describe, differences), summary, *missing]))
     return not (failed or missing)
 
 

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from statistics import fmean
+from math import ceil
+from statistics import fmean, median
 
 from gossipgroups import MemberCapabilitiesUpdated, MemberJoinedGroup, MemberLeftGroup
 
@@ -24,10 +25,12 @@ class Meter:
     failed: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
     errors: list[str] = field(default_factory=list)
-    idle: float = 0.0
+    gaps: list[float] = field(default_factory=list)
+    """The times for which a shard had no run."""
     doubled: float = 0.0
     datagrams: int = 0
     sent_bytes: int = 0
+    counts_traffic: bool = True
     _counted_until: dict[int, float] = field(default_factory=dict)
 
     def record_event(self, event: MemberEvent, opened: float, now: float) -> None:
@@ -41,22 +44,31 @@ class Meter:
         """Record that a shard has had this many runs since its last record."""
         seconds = now - self._counted_until.get(shard, self.began)
         self._counted_until[shard] = now
-        if runs == 0:
-            self.idle = max(self.idle, seconds)
+        if runs == 0 and seconds > 0:
+            self.gaps.append(seconds)
         elif runs > 1:
             self.doubled = max(self.doubled, seconds)
 
     def figures(self) -> Mapping[str, float]:
         figures = {
-            "return": max(self.returns, default=0.0),
-            "callback": max(self.callbacks, default=0.0),
+            **_describe_times("return", self.returns),
+            **_describe_times("callback", self.callbacks),
             "converged": fmean(self.converged or [True]),
             "failed": len(self.failed),
             "warnings": len(self.warnings),
             "errors": len(self.errors),
-            "idle": self.idle,
+            **_describe_times("idle", self.gaps),
             "doubled": self.doubled,
-            "datagrams": self.datagrams,
-            "bytes": self.sent_bytes,
         }
+        if self.counts_traffic:
+            figures |= {"datagrams": self.datagrams, "bytes": self.sent_bytes}
         return {name: round(value, 4) for name, value in figures.items()}
+
+
+def _describe_times(latency: str, times: Sequence[float]) -> dict[str, float]:
+    ordered = sorted(times) or [0.0]
+    return {
+        latency: ordered[-1],
+        f"{latency}_median": median(ordered),
+        f"{latency}_p90": ordered[ceil(0.9 * len(ordered)) - 1],
+    }

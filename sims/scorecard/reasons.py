@@ -23,7 +23,7 @@ class Subject(NamedTuple):
 
 class Reason(NamedTuple):
     ceiling: float
-    """The worst mean that the reason excuses. For `converged`, that is the lowest."""
+    """The worst mean that the reason excuses: for `converged` the lowest, and for a quantile the median."""
     why: str
 
 

@@ -9,7 +9,7 @@ from sims.scorecard.scores import Scores, cluster_of
 from sims.scorecard.verdicts import find_differences
 
 ROUNDS_TO_FAIL = 3
-"""Among hundreds of figures, the two or three seeds of a single round are too often all unlucky in one."""
+"""Among hundreds of figures, the few seeds of a single round are too often all unlucky in one."""
 
 
 def play_and_confirm(

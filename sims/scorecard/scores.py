@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Iterable
 from math import isfinite
 from pathlib import Path
 
-from sims.scorecard.figures import TOLERANCES
+from sims.scorecard.figures import QUANTILES, TOLERANCES
 
 BASELINES = Path(__file__).with_name("baselines")
 
 Scores = dict[str, dict[str, list[float]]]
-"""The value of each seed, by row and figure. A row is named "CLUSTER SITUATION"."""
+"""The value of each play, by row and figure. A row is named "CLUSTER SITUATION"."""
 
 
 def cluster_of(row: str) -> str:
@@ -29,8 +30,11 @@ def load_scores(path: Path) -> Scores:
     try:
         scores: Scores = json.loads(path.read_text("utf-8"))
         samples = [figures[figure] for figures in scores.values() for figure in TOLERANCES]
-        if not samples or not all(len(values) > 1 and all(map(isfinite, values)) for values in samples):
-            raise ValueError("expected rows with at least two numbers per figure")
+        samples += [
+            figures[figure] for figures in scores.values() for figure in QUANTILES if figure in figures
+        ]
+        if not samples or not all(len(values) > 0 and all(map(isfinite, values)) for values in samples):
+            raise ValueError("expected rows with a list of numbers per figure")
     except (AttributeError, KeyError, TypeError, ValueError) as error:
         raise ValueError(f"cannot load {path}: {error!r}; use a file that --save wrote") from None
     return scores
@@ -39,3 +43,9 @@ def load_scores(path: Path) -> Scores:
 def load_baselines() -> dict[str, Scores]:
     """Return the stored baselines by release."""
     return {path.stem: load_scores(path) for path in sorted(BASELINES.glob("*.json"))}
+
+
+def newest_release(baselines: Iterable[str]) -> str:
+    """Return the highest version among the names. The others are the first recordings of clusters."""
+    versions = [name for name in baselines if name[0].isdigit()]
+    return max(versions, key=lambda name: [int(part) for part in name.split(".")])

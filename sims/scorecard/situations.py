@@ -206,7 +206,7 @@ async def replace_a_quarter(world: World) -> None:
 
 async def partition_and_heal(world: World) -> None:
     """A third of the nodes is cut off. Callbacks count from the cut, and then from the healing."""
-    world.down = set(world.nodes)
+    world.down.update(world.nodes)
     world.meter.requested = {(MemberLeftGroup, GROUP, name): trio.current_time() for name in world.nodes}
     world.network.partition(world.pick(len(world.nodes) // 3))
     await trio.sleep(12 * world.setup.config.probe_period)

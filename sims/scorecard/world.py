@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections import Counter, defaultdict
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Collection, Iterable
 from dataclasses import dataclass, field
 from functools import partial
 from random import Random
@@ -31,6 +31,7 @@ GROUP = "workers"
 HOSTED_GROUP = "agents"
 TOPIC = "ping"
 SHARDS = 32
+DETECTION_LIMIT = 30
 
 Situation = Callable[["World"], Awaitable[None]]
 
@@ -81,13 +82,14 @@ class World:
             wrong = [group for group, members in self.members.items() if _view(node, group) != members]
             meter.errors += [f"{name} has a wrong view of {group}" for group in wrong]
         if not self.nodes:
-            meter.idle = 0.0  # nobody is meant to run the shards of a cluster that stops
+            meter.gaps.clear()  # nobody is meant to run the shards of a cluster that stops
         elif self.setup.has_job:
             for shard in range(SHARDS):
                 self._count_run(shard, 0)
         meter.datagrams = self._total("sent") - datagrams
         meter.sent_bytes = self._total("sent_bytes") - sent_bytes
         self.meter = Meter()
+        self.down -= self.nodes.keys()
         return meter
 
     def add_host(self) -> str:
@@ -143,6 +145,14 @@ class World:
         self._remove(name)
         self.down.add(name)
         self.network.crash(name, silent=silent)
+
+    async def wait_until_dropped(self, names: Collection[str]) -> None:
+        """Wait until no other node has these in its view, or for `DETECTION_LIMIT` probe periods."""
+        period = self.setup.config.probe_period
+        others = [node for name, node in self.nodes.items() if name not in names]
+        with trio.move_on_after(DETECTION_LIMIT * period):
+            while any(_view(node, GROUP).intersection(names) for node in others):
+                await trio.sleep(period / 4)
 
     async def join(self, name: str, group: str) -> None:
         self.members[group].add(name)

@@ -2,6 +2,8 @@
 
 from dataclasses import replace
 from functools import partial
+from itertools import combinations
+from statistics import fmean, pstdev
 
 import pytest
 import trio
@@ -9,31 +11,34 @@ from click.testing import CliRunner
 
 from gossipgroups import Config
 from gossipgroups.testing import Line, Uniform
-from sims.scorecard import situations
+from sims.scorecard import sequences, situations
 from sims.scorecard.__main__ import main
-from sims.scorecard.clusters import CLUSTERS, Cluster, belongs_in, rows_of
+from sims.scorecard.calibration import ROUNDS, count_false_alarms, find_misses, select_rounds
+from sims.scorecard.clusters import CLUSTERS, SEQUENCES, Cluster, belongs_in, rows_of
 from sims.scorecard.commit import play_commit
-from sims.scorecard.figures import TOLERANCES, significant_loss
+from sims.scorecard.figures import FIGURES, TOLERANCES, is_small_step, significant_loss
+from sims.scorecard.meter import Meter
 from sims.scorecard.play import list_cases, play
 from sims.scorecard.reasons import Reason, Subject, load_reasons
 from sims.scorecard.rounds import ROUNDS_TO_FAIL, play_and_confirm
-from sims.scorecard.scores import BASELINES, load_baselines, load_scores, save_scores
+from sims.scorecard.scores import (
+    BASELINES,
+    cluster_of,
+    load_baselines,
+    load_scores,
+    newest_release,
+    save_scores,
+)
+from sims.scorecard.shift import standard_score
 from sims.scorecard.verdicts import find_differences, find_missing_rows
 from sims.scorecard.world import GROUP, TOPIC, Setup
 from tests.support.releases import SINCE_0_4, Release
 
 STORED = load_baselines()
-ROUNDS = 6
+NEWEST = newest_release(STORED)
 REASON = (
     '[[reason]]\nrelease = "0.4.0"\nrow = "lan3 add_one"\nfigure = "bytes"\nceiling = 9\nwhy = "Pings."\n'
 )
-
-
-def select_rounds(scores, rounds):
-    def select(values):
-        return [value for index, value in enumerate(values) if index * ROUNDS // len(values) in rounds]
-
-    return {row: {figure: select(values) for figure, values in scores[row].items()} for row in scores}
 
 
 def failing_rows(scores, baseline, reasons=()):
@@ -49,34 +54,88 @@ def invoke(*arguments):
     return CliRunner().invoke(main, list(map(str, arguments)), catch_exceptions=False)
 
 
-def test_every_release_has_six_rounds_of_every_row():
+def count_plays(name, row):
+    """Return how often a seed plays a row, in its first simulation and in the reruns."""
+    reruns = [each for rerun in CLUSTERS[name].reruns for each in (situations.start_together, *rerun)]
+    return 1 + sum(row == f"{name} {situation.__name__}" for situation in reruns)
+
+
+def test_every_release_has_every_row():
     assert len(STORED.keys() - CLUSTERS.keys()) == len(SINCE_0_4)
     assert STORED.keys() & CLUSTERS.keys() == {name for name in CLUSTERS if CLUSTERS[name].too_old}
     for release, baseline in STORED.items():
-        expected = {
-            row: {ROUNDS * CLUSTERS[name].seeds} for name in clusters_in(release) for row in rows_of(name)
-        }
-        assert {row: set(map(len, baseline[row].values())) for row in baseline} == expected
+        assert baseline.keys() == {row for name in clusters_in(release) for row in rows_of(name)}
+
+
+def test_newest_release_has_six_rounds_of_every_figure():
+    for row, figures in STORED[NEWEST].items():
+        seeds = ROUNDS * CLUSTERS[cluster_of(row)].seeds
+        expected = dict.fromkeys(FIGURES, seeds * count_plays(cluster_of(row), row))
+        expected |= {"datagrams": seeds, "bytes": seeds}
+        assert {figure: len(values) for figure, values in figures.items()} == expected, row
+
+
+def test_newest_release_is_found_by_number():
+    assert newest_release(["0.9.0", "0.10.0", "hosted5"]) == "0.10.0"
+
+
+@pytest.mark.long
+def test_loss_of_half_passes_in_at_most_a_tenth_of_the_latencies():
+    misses = list(find_misses(STORED[NEWEST], trials=101))
+    assert sum(miss.is_usual for miss in misses) <= len(misses) / 10
+
+
+@pytest.mark.long
+def test_unchanged_code_rarely_fails():
+    alarms = count_false_alarms(STORED[NEWEST], splits=40)
+    assert alarms.after_playing_on <= 0.1
+
+
+def test_calibration_tells_noisy_latencies_from_steady_ones():
+    steady, noisy = [1 + index / 100 for index in range(12)], [2.0**index for index in range(12)]
+    baseline = {"row": {"return": steady, "callback": noisy, "idle": [0] * 12}}
+    assert {miss.latency: miss.is_usual for miss in find_misses(baseline, 20)} == {
+        "return": False,
+        "callback": True,
+    }
+    assert all(miss.is_usual for miss in find_misses(baseline, 20, loss=0.1))
+
+
+def test_calibration_counts_unlucky_rounds_but_not_wrong_results():
+    assert count_false_alarms({"lan3 row": {"errors": [1, 0, 0, 0, 0, 0]}}, 30) == (0, 0, 0)
+    alarms = count_false_alarms({"lan3 row": {"return": [9, 9, 1, 1, 1, 1]}}, 30)
+    assert alarms.after_one_round > alarms.after_playing_on == alarms.with_three_rounds == 0
+
+
+def test_command_calibrates_named_clusters():
+    result = invoke("--calibrate", "faults3")
+    assert result.exit_code == 0
+    assert f"{NEWEST}: a loss of 50% usually passes in 0 of 2 latencies" in result.output
+    assert "cannot calibrate cluster lan3" in invoke("--calibrate", "lan3", "--against", "hosted5").output
 
 
 def replay(release, first_round, baseline):
     """Run one round as the command does, but with stored figures."""
 
     def play_stored(clusters, numbers):
-        scores = select_rounds(STORED[release], {(first_round + number) % ROUNDS for number in numbers})
-        return {row: scores[row] for name in clusters for row in rows_of(name)}
+        rounds = [(first_round + number) % ROUNDS for number in numbers]
+        return {
+            row: select_rounds(STORED[release][row], rounds) for name in clusters for row in rows_of(name)
+        }
 
     return play_and_confirm(play_stored, clusters_in(release), 1, {"old": baseline}, {})
 
 
-@pytest.mark.parametrize("release", STORED)
-def test_each_round_passes_against_the_other_rounds(release):
+def test_each_round_of_0_8_fails_against_0_7_after_a_blip():
     for number in range(ROUNDS):
-        unused = {(number + offset) % ROUNDS for offset in range(ROUNDS_TO_FAIL, ROUNDS)}
-        others = select_rounds(STORED[release], unused)
-        # A few splits in a hundred raise a false alarm. In this one, the six slowest of twelve seeds meet.
-        false_alarms = {"lan64 stop_together"} if (release, number) == ("0.6.0", 2) else set()
-        assert failing_rows(replay(release, number, others), others) == false_alarms, number
+        rows = failing_rows(replay("0.8.0", number, STORED["0.7.0"]), STORED["0.7.0"])
+        assert rows >= {"faults3 lose_after_blip", "faults-wan6 lose_after_blip"}, number
+
+
+def test_0_8_fails_against_0_7_only_where_it_learns_from_an_earlier_fault():
+    rows = {row: STORED["0.8.0"][row] for name in SEQUENCES for row in rows_of(name)}
+    passing = rows.keys() - failing_rows(rows, STORED["0.7.0"])
+    assert passing == {"faults8 lose_one", "uploads6 delay_grows"}
 
 
 def test_each_round_of_0_5_fails_against_0_4():
@@ -88,12 +147,72 @@ def test_each_round_of_0_5_fails_against_0_4():
 def test_only_failing_clusters_play_more_rounds():
     scores = replay("0.5.0", 0, STORED["0.4.0"])
     for name, rounds in (("lan3", 1), ("job6", ROUNDS_TO_FAIL)):
-        assert len(scores[f"{name} add_one"]["bytes"]) == rounds * CLUSTERS[name].seeds
+        row = f"{name} add_one"
+        assert len(scores[row]["bytes"]) * ROUNDS == len(STORED["0.5.0"][row]["bytes"]) * rounds
 
 
 def test_erratic_fault_does_not_hide_in_its_variance():
     assert significant_loss("warnings", [0] * 18, [1, 2, 90]) > 0
     assert significant_loss("doubled", [0] * 18, [0, 0, 0.02]) > 0
+
+
+def test_score_is_standard_over_all_ways_to_divide_the_times():
+    times = [0, 0.010, 0.010, 0.012, 0.015, 0.019, 0.024, 0.05, 0.07, 0.07, 0.3, 2.5]
+    scores = [
+        standard_score([times[at] for at in range(12) if at not in new], [times[at] for at in new])
+        for new in combinations(range(12), 5)
+    ]
+    assert fmean(scores) == pytest.approx(0)
+    assert pstdev(scores) == pytest.approx(1)
+
+
+def test_equal_times_and_too_few_times_show_no_shift():
+    assert standard_score([0.5] * 12, [0.5] * 12) == standard_score([1] * 12, [1.5] * 2) == 0
+
+
+def test_second_mode_hides_a_slowdown_from_the_mean_but_not_from_the_quantiles():
+    old = [mode * (1 + index / 100) for mode in (0.02, 0.02, 0.3) for index in range(4)]
+    new = [seconds * 1.5 for seconds in old]
+    assert not significant_loss("return", old, new)
+    assert significant_loss("return_median", old, new) > 0 > significant_loss("return_median", new, old)
+
+
+def test_loss_that_leaves_no_similar_times_is_significant():
+    old = [0.02 + index / 1000 for index in range(12)]
+    assert significant_loss("return_median", old, [seconds * 100 for seconds in old]) > 0
+
+
+def test_share_of_a_mode_may_vary_by_chance():
+    assert not significant_loss("return_median", [0.02] * 8 + [0.3] * 4, [0.02] * 4 + [0.3] * 8)
+
+
+def test_meter_gives_the_median_and_p90_of_a_play():
+    figures = Meter(returns=list(range(20, 0, -1))).figures()
+    assert [figures[name] for name in ("return_median", "return_p90", "return")] == [10.5, 18, 20]
+
+
+def test_small_step_is_significant_and_within_the_tolerance():
+    steady, noisy = [58_000, 58_100, 57_900] * 4, [40_000, 58_000, 76_000] * 4
+    for old, step, expected in ((steady, 3000, True), (noisy, 3000, False), (steady, 30_000, False)):
+        assert is_small_step("bytes", old, [value + step for value in old]) == expected
+    assert not is_small_step("bytes", steady, [value - 3000 for value in steady])
+
+
+def test_command_prints_small_steps_without_failing(tmp_path):
+    row, old, new = "job6 add_one", tmp_path / "old", tmp_path / "new"
+    for path, size in ((old, 58_000), (new, 61_000)):
+        save_scores({row: STORED[NEWEST][row] | {"bytes": [size] * 6}}, path)
+    result = invoke("--load", new, "--against", old)
+    assert result.exit_code == 0
+    assert f"slightly worse: {row}, bytes 58,000 in {old} -> 61,000" in result.output
+
+
+@pytest.mark.parametrize(("median", "fails"), [(0.19, False), (0.21, True)])
+def test_reason_lets_the_quantiles_of_its_latency_grow_by_the_same_factor(median, fails):
+    old = {"row": {"return": [1] * 12, "return_median": [0.1] * 12}}
+    new = {"row": {"return": [1] * 12, "return_median": [median] * 12}}
+    assert bool(failing_rows(new, old, {Subject("old", "row", "return"): Reason(2, "why")})) == fails
+    assert not failing_rows(new, old, {Subject("old", "row", "return_median"): Reason(0.3, "why")})
 
 
 @pytest.mark.parametrize(
@@ -149,6 +268,19 @@ def test_row_missing_from_either_side_fails(tmp_path):
         result = invoke("job6", "--load", run, "--against", baseline)
         assert result.exit_code == 1
         assert f"'job6 start_together' with {baseline}: {side} lacks it" in result.output
+
+
+def test_run_from_before_the_quantiles_and_sequences_compares_both_ways(tmp_path):
+    earlier, present = tmp_path / "earlier.json", BASELINES / f"{NEWEST}.json"
+    rows = rows_of("job6")
+    save_scores(
+        {row: {figure: STORED[NEWEST][row][figure] for figure in TOLERANCES} for row in rows}, earlier
+    )
+    assert invoke("--load", earlier, "--against", NEWEST).exit_code == 0
+    result = invoke("job6", "faults3", "--load", present, "--against", earlier)
+    assert result.exit_code == 0
+    assert f"skipping faults3 against {earlier}" in result.output
+    assert invoke("faults3", "--load", present, "--against", earlier).exit_code == 1  # nothing was compared
 
 
 def test_cluster_that_releases_cannot_play_is_compared_with_its_first_recording(tmp_path):
@@ -240,12 +372,22 @@ def test_meter_sees_failed_requests():
     assert measure(situation, has_job=True)["errors"] > 10
 
 
+def test_sequence_times_only_its_last_fault():
+    figures = measure(sequences.lose_after_blip, size=3)
+    assert 1 < figures["callback_median"] <= figures["callback"] < sequences.RECOVERY
+    assert figures["errors"] == figures["failed"] == 0
+
+
 @pytest.mark.long
-def test_oldest_release_reproduces_its_baseline(tmp_path):
+@pytest.mark.parametrize(
+    ("release", "commit", "cluster"),
+    [("0.4.0", SINCE_0_4[0], "routed6"), ("0.4.0", SINCE_0_4[0], "faults3"), (NEWEST, SINCE_0_4[-1], "job6")],
+)
+def test_release_reproduces_its_baseline(release, commit, cluster, tmp_path):
     """Fails if the scorecard uses a newer API, or if its application has changed since the recording."""
-    Release.from_git(SINCE_0_4[0], tmp_path)  # skips without git history
-    scores = play_commit(SINCE_0_4[0], list_cases(["routed6"], 1, range(ROUNDS))[-1:])
-    assert scores == {
-        row: {figure: values[-1:] for figure, values in STORED["0.4.0"][row].items()}
-        for row in rows_of("routed6")
-    }
+    Release.from_git(commit, tmp_path)  # skips without git history
+    scores = play_commit(commit, list_cases([cluster], 1, range(1))[:1])
+    for row in rows_of(cluster):
+        for figure, values in STORED[release][row].items():
+            played = scores[row][figure]
+            assert played == values[: len(played)], (row, figure)
