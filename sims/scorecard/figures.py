@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from math import fsum, sqrt
 from statistics import fmean, median
 
-from sims.scorecard.shift import standard_score
+from sims.scorecard.shift import deviations
 
 STANDARD_ERRORS = 4
 TOLERANCES = {
@@ -79,7 +79,7 @@ def _is_always_worse(figure: str, old: Sequence[float], new: Sequence[float], to
 def _exceeds_noise(figure: str, old: Sequence[float], new: Sequence[float]) -> bool:
     if figure in QUANTILES:
         faster, slower = sorted((old, new), key=median)
-        return standard_score(faster, slower) > QUANTILE_DEVIATIONS
+        return deviations(faster, slower) > QUANTILE_DEVIATIONS
     # The few plays of one round can agree by chance, so assume at least the baseline's variance.
     error = sqrt(_variance(old) / len(old) + max(_variance(old), _variance(new)) / len(new))
     return abs(fmean(new) - fmean(old)) > STANDARD_ERRORS * error

@@ -29,7 +29,7 @@ from sims.scorecard.scores import (
     newest_release,
     save_scores,
 )
-from sims.scorecard.shift import standard_score
+from sims.scorecard.shift import deviations, standard_score
 from sims.scorecard.verdicts import find_differences, find_missing_rows
 from sims.scorecard.world import GROUP, TOPIC, Setup
 from tests.support.releases import SINCE_0_4, Release
@@ -159,7 +159,7 @@ def test_erratic_fault_does_not_hide_in_its_variance():
 def test_score_is_standard_over_all_ways_to_divide_the_times():
     times = [0, 0.010, 0.010, 0.012, 0.015, 0.019, 0.024, 0.05, 0.07, 0.07, 0.3, 2.5]
     scores = [
-        standard_score([times[at] for at in range(12) if at not in new], [times[at] for at in new])
+        standard_score([times[at] for at in range(12) if at not in new], [times[at] for at in new], 0.1)
         for new in combinations(range(12), 5)
     ]
     assert fmean(scores) == pytest.approx(0)
@@ -167,7 +167,7 @@ def test_score_is_standard_over_all_ways_to_divide_the_times():
 
 
 def test_equal_times_and_too_few_times_show_no_shift():
-    assert standard_score([0.5] * 12, [0.5] * 12) == standard_score([1] * 12, [1.5] * 2) == 0
+    assert deviations([0.5] * 12, [0.5] * 12) == deviations([1] * 12, [1.5] * 2) == 0
 
 
 def test_second_mode_hides_a_slowdown_from_the_mean_but_not_from_the_quantiles():
