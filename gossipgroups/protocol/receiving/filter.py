@@ -175,6 +175,11 @@ class DatagramFilter:
         if not (is_original or is_tolerated or self._has_moved(message, new_address, validated, size, now)):
             if registered is None:
                 self._send_cookie(Peer(message.sender, source), message, size, now)
+            elif self._is_greeting(message, source, validated):
+                # The sender pinged an alias before it knew this node, and gossip has overtaken its greeting.
+                # A clone's greeting would look the same, but its other datagrams reveal it.
+                self._reply_to_possible_clone(message, registered, validated=None, now=now)
+                raise BadPacket(UNPROVED)
             elif new_address is None:
                 self._reply_to_possible_clone(message, registered, validated, now)
             raise BadPacket(ELSEWHERE)
@@ -305,8 +310,16 @@ class DatagramFilter:
             return True  # gossip on the direct path may overtake the request that carries its register
         if source != sender.start_address:
             return False
-        is_repair = any(isinstance(section, Hashes | Repair | Want) for section in message.sections)
+        is_repair = any(isinstance(section, Buckets | Hashes | Repair | Want) for section in message.sections)
         return is_repair or self._answers.is_answer(message)
+
+    def _is_greeting(self, message: Message, source: Address, validated: Peer | None) -> bool:
+        """Return whether a registered sender introduces itself with a cookie and its stored register."""
+        if validated is None or validated.address != source:
+            return False
+        stored = self._replica.nodes[message.sender].packed
+        rumours = (section for section in message.sections if isinstance(section, Rumours))
+        return any(stored in section.registers for section in rumours)
 
     def _reply_to_possible_clone(
         self, message: Message, registered: Address, validated: Peer | None, now: float

@@ -342,6 +342,27 @@ def test_starting_node_accepts_its_seed_at_the_alias_that_replied_but_not_a_clon
     assert rig.deliver(1, source=alias, now=60.0) == "elsewhere"
 
 
+def test_seed_may_offer_a_repair_at_its_alias_just_after_the_start() -> None:
+    rig, alias = Rig(), an_address(50)
+    rig.meets_seed, rig.awaited, rig.ping_target = True, {7}, alias
+    assert rig.deliver(1, Ack(7, 0), source=alias) is None
+    rig.meets_seed = False
+    offer = Buckets(*[0] * len(Buckets._fields))
+    assert rig.deliver(1, offer, source=alias, now=1.0) is None
+    assert rig.deliver(1, offer, source=alias, now=60.0) == "elsewhere"
+
+
+def test_greeting_that_gossip_has_overtaken_is_challenged_but_not_taken_for_a_clone() -> None:
+    rig, proxy = Rig(), an_address(50)
+    proof = Proof(rig.filter._cookies.make(Peer(an_id(1), proxy), 0.0))
+    register = Rumours([rig.replica.nodes[an_id(1)].packed])
+    assert rig.deliver(1, proof, register, source=proxy) == UNPROVED
+    ((_, address),) = rig.outbox.drain(lambda room: [], lambda peer: b"")
+    assert address == an_address(1), "only the advertised address gets a reply"
+    assert rig.deliver(1, register, source=proxy) == "elsewhere"
+    assert rig.deliver(1, proof, source=proxy) == "elsewhere"
+
+
 def test_clone_of_expired_node_cannot_reuse_its_sequence_numbers() -> None:
     rig = Rig()
     assert rig.deliver(1, number=90) is None
