@@ -7,7 +7,6 @@ an incoming datagram can cause, and the node handles it internally.
 from __future__ import annotations
 
 import re
-import sys
 from collections.abc import Callable
 from enum import Enum
 from functools import wraps
@@ -106,15 +105,19 @@ def hides_variables(function: Callable[P, T]) -> Callable[P, T]:
 
     @wraps(function)
     def call(*args: P.args, **kwargs: P.kwargs) -> T:
-        callers_error = sys.exception()
         try:
             return function(*args, **kwargs)
         except GossipError as error:
-            del args, kwargs
-            # Errors that arose inside the function have its frames too.
-            error.__cause__, error.__context__ = None, callers_error
-            error.__suppress_context__ = False
-            raise error.with_traceback(None)  # noqa: B904 - it is the same error
+            failure = error
+        del args, kwargs
+        # Errors that arose inside the function have its frames too.
+        failure.__cause__ = failure.__context__ = None
+        failure.__suppress_context__ = False
+        try:
+            # Outside the handler, its context becomes whatever the caller is handling.
+            raise failure.with_traceback(None)
+        finally:
+            del failure  # or the error and this frame would form a cycle
 
     return call
 
