@@ -336,7 +336,9 @@ async def use_grpc():
 )
 def test_unsupported_use_is_refused_although_the_program_catches_it(use, message, monkeypatch):
     grpc = types.ModuleType("grpc")
-    grpc.insecure_channel = grpc.secure_channel = grpc.server = pytest.fail
+    # A function of another module would count as the test's own mock.
+    function = types.FunctionType((lambda *args: 1 / 0).__code__, vars(grpc))
+    grpc.insecure_channel = grpc.secure_channel = grpc.server = function
     monkeypatch.setitem(sys.modules, "grpc", grpc)
 
     async def client():
