@@ -6,12 +6,14 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from typing import Any
 
-from gossipgroups.api.arguments import Name
+from gossipgroups.api.arguments import Name, check_group, check_name
 from gossipgroups.api.base import latest_handle_of
 from gossipgroups.blocking import BlockingCoordinator
 from gossipgroups.calling.loops import TimeLimit, shielded, sleep
 from gossipgroups.coordinator import Coordinator
 from gossipgroups.errors import GossipError
+from gossipgroups.protocol.groups.rules import Leave
+from gossipgroups.runtime.calls import Operation
 
 GRACE = 1.0
 """Seconds for which a server keeps accepting after its leave, for the requests that are on their way."""
@@ -43,10 +45,23 @@ async def advertised(
     membership = coordinator.membership(group, capabilities, member_id=member_id)
     try:
         async with membership:
-            yield
+            try:
+                yield
+            finally:
+                if membership.reason is not None:
+                    _leave_if_rejoined(coordinator, group, member_id)
     finally:
         with shielded():
             await _wait_for_callers(coordinator, group)
+
+
+def _leave_if_rejoined(
+    coordinator: Coordinator | BlockingCoordinator, group: Name, member_id: Name | None
+) -> None:
+    """A block may pause with `leave_group` and `join_group`, and that second join must end with it too."""
+    member = coordinator.member_id if member_id is None else check_name("member id", member_id)
+    with suppress(GossipError):  # the coordinator may have stopped
+        latest_handle_of(coordinator).send(Operation(Leave(check_group(group), member, own=True)))
 
 
 async def _wait_for_callers(coordinator: Coordinator | BlockingCoordinator, group: Name) -> None:

@@ -102,6 +102,55 @@ async def test_limit_also_holds_while_the_leave_cannot_converge(world):
     assert not world.servers["a"].servers[0].is_serving()
 
 
+@pytest.mark.parametrize("session", [{}, {"Mcp-Session-Id": "1"}], ids=["plain", "session"])
+@simulated
+async def test_port_closes_after_the_leave_unless_a_session_may_need_answers(world, session):
+    async def program(coordinator):
+        url = f"http://a:{world.servers['a'].capabilities['port']}/reply"
+        async with httpx2.AsyncClient(verify=False) as direct:
+            open_request = asyncio.create_task(direct.post(f"{url}/3", headers=session))
+            await asyncio.sleep(0.1)
+            await direct.get(url)  # its connection stays open
+            world.servers["a"].should_exit = True
+            await asyncio.sleep(2)
+            late, finished = await asyncio.gather(direct.post(url), open_request, return_exceptions=True)
+        assert finished.status_code == 200
+        assert late.status_code == 200 if session else isinstance(late, httpx2.ConnectError)
+
+    world.serve("a")
+    await world.call(program)
+
+
+@pytest.mark.parametrize("member_id", [None, "hosted"])
+@simulated
+async def test_block_that_paused_its_membership_still_leaves(world, member_id):
+    async def program(coordinator):
+        async with advertised(coordinator, GROUP, {"port": 1}, member_id):
+            await coordinator.leave_group(GROUP, member_id)
+            await coordinator.join_group(GROUP, {"port": 1}, member_id=member_id)
+        return await coordinator.get_members(GROUP)
+
+    assert not await world.call(program)
+
+
+@simulated
+async def test_block_whose_id_has_moved_leaves_the_new_holder_alone(world, caplog):
+    async def successor(coordinator):
+        await asyncio.sleep(2)
+        await coordinator.leave_group(GROUP, "billing")
+        await coordinator.join_group(GROUP, member_id="billing")
+        await asyncio.Event().wait()
+
+    async def program(coordinator):
+        async with advertised(coordinator, GROUP, {"port": 1}, "billing"):
+            await asyncio.sleep(2)
+        return await coordinator.get_members(GROUP)
+
+    world.start("a", successor)
+    assert await world.call(program) == {"billing"}
+    assert "Error" not in caplog.text
+
+
 @simulated
 async def test_config_of_a_stopped_server_can_serve_event_streams_again(world):
     config = config_of(event_source, timeout_graceful_shutdown=5)
