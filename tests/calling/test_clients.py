@@ -1,12 +1,13 @@
 """`Clients` in asyncio and trio. tests/integration/test_example_calling.py has the recipe's behaviour."""
 
 from contextlib import asynccontextmanager, nullcontext
+from dataclasses import dataclass
 
 import anyio
 import pytest
 
 from gossipgroups import InvalidValue, owner
-from gossipgroups.calling import Clients
+from gossipgroups.calling import Clients, Connection
 from tests.calling.world import GROUP, simulated
 
 in_both = pytest.mark.parametrize("backend", ["asyncio", "trio"])
@@ -82,14 +83,14 @@ async def test_only_errors_replace_the_connection_and_repeat_the_call(world, err
     async def program(coordinator):
         await coordinator.join_group(GROUP, {"port": 1}, create=True)
         async with Clients(coordinator, GROUP, connect, errors) as clients:
-            for kind, attempts in ((KeyError, 1), (OSError, 3)):
+            for kind, attempts, note in ((KeyError, 1, None), (OSError, 3, "in a call to member 'client'")):
                 used = []
 
                 async def fail(member, kind=kind, used=used):
                     used.append(member)
                     raise kind
 
-                with pytest.raises(kind, match="in a call to member 'client'"):
+                with pytest.raises(kind, match=note):
                     await clients.call(fail, attempts=3)
                 assert len(set(used)) == len(used) == attempts
                 assert used[-1].is_retired == (kind is OSError)
@@ -150,3 +151,41 @@ async def test_mistakes_are_named(world):
             await clients.call(name_of, key=1.5)
 
     await world.call(program, "trio")
+
+
+@simulated
+async def test_results_and_exceptions_of_the_application_pass_unchanged(world):
+    @dataclass(frozen=True)
+    class Declined(Exception):
+        code: int
+
+    class Record(dict):
+        __getattr__ = dict.__getitem__
+
+    async def answer(member):
+        return Record(answer=42)
+
+    async def program(coordinator):
+        await coordinator.join_group(GROUP, {"port": 1}, create=True)
+        async with Clients(coordinator, GROUP, connect, (Declined, OSError)) as clients:
+            assert await clients.call(answer) == {"answer": 42}
+            notes = []
+            for error in Declined(3), ValueError(), OSError():
+
+                async def fail(member, error=error):
+                    raise error
+
+                with pytest.raises(type(error)):
+                    await clients.call(fail)
+                notes.append(len(getattr(error, "__notes__", ())))
+            return notes
+
+    assert await world.call(program) == [0, 0, 1]
+
+
+def test_connection_can_be_made_and_retired_by_a_programs_own_test():
+    connection = Connection("a", ("10.0.0.1", 80))
+    assert (connection.last_call, connection.is_finished.is_set()) == (0, False)
+    connection.is_retired = True
+    assert connection.is_finished.is_set()
+    assert repr(connection) == "<Connection to 'a' at 10.0.0.1:80, retired>"
