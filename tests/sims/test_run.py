@@ -464,6 +464,9 @@ def test_every_script_is_listed() -> None:
         if '__name__ == "__main__"' in file.read_text("utf-8")
     }
     subprocesses = {
+        "sims.calling.member",
+        "sims.calling.responder",
+        "sims.calling.traffic",
         "sims.processes.worker",
         "sims.loopback.flooder",
         "sims.nemesis.worker",
@@ -484,7 +487,7 @@ def test_help_has_every_option_and_valid_examples() -> None:
     assert all(option in text for parameter in run.params[1:] for option in parameter.opts)
     assert "suspicion_multiplier" in text
     examples = re.findall(r"python -m sims run (--.*)", text)
-    assert len([scenario_of(flags) for flags in examples]) == 5
+    assert len([scenario_of(flags) for flags in examples]) == 6
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
