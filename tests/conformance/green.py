@@ -36,7 +36,12 @@ def main(library, *arguments):
     import pytest
 
     suite = Path(__file__).parent
-    return pytest.main([str(suite), f"--ignore={suite / 'test_green.py'}", *arguments], [OnlyThreads()])
+    options = [
+        f"--ignore={suite / 'test_green.py'}",
+        # eventlet's resolver imports httpx2 if it is installed, and with it anyio, which has a pytest plugin.
+        "-Wignore::pytest.PytestAssertRewriteWarning",
+    ]
+    return pytest.main([str(suite), *options, *arguments], [OnlyThreads()])
 
 
 if __name__ == "__main__":

@@ -145,6 +145,7 @@ def test_gossip_and_local_queries_continue_while_the_hub_is_blocked(run, patch):
 def test_dns_seeds_resolve(run, patch):
     needs("dns")
     program = """
+        logging.disable(logging.NOTSET)
         import dns.message, dns.resolver, dns.rrset
         a = member("a")
         port = address(a).rpartition(":")[2]
@@ -166,7 +167,8 @@ def test_dns_seeds_resolve(run, patch):
         member("b", seeds="_gossip._udp.example.com").stop()  # raises unless the seed answers
         a.stop()
     """
-    run(patch, program, has_green_dns=True)
+    # eventlet's resolver imports httpx2 if it is installed, and its patch then logs a harmless error.
+    run(patch, program, before="import logging; logging.disable()", has_green_dns=True)
 
 
 @green_threads
