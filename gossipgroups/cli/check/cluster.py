@@ -60,7 +60,7 @@ def diagnose_views(
 
     `advertised` is the advertised address, if it was detected automatically.
     """
-    known = {name: (view.node_id, view.snapshot) for name, view in views.items() if view.snapshot is not None}
+    snapshots = {name: view.snapshot for name, view in views.items() if view.snapshot is not None}
     for name, view in views.items():
         if view.snapshot is None:
             yield error(
@@ -69,26 +69,28 @@ def diagnose_views(
                 "Allow IP fragments, or raise the path MTU",
                 Cause.LOSS,
             )
-    for first, (_, snapshot) in list(known.items())[:1]:
-        for name, (node_id, _) in known.items():
-            if not _is_live(snapshot, node_id):
+    if snapshots:
+        first, snapshot = next(iter(snapshots.items()))
+        for name in snapshots:
+            if not _is_live(snapshot, views[name].node_id):
                 yield error(
                     Cause.SPLIT,
                     f"{first} cannot reach {name}, although both are in cluster {settings.cluster!r}. Allow "
                     "UDP between them, and run 'gossipgroups check' on both hosts",
                 )
         yield from diagnose_state(snapshot, settings)
-    if node is not None and known:
+    if node is not None and snapshots:
         me = NodeId(bytes.fromhex(node.node_id))
-        if any(_is_live(snapshot, me) for _, snapshot in known.values()):
-            return
+        if any(_is_live(snapshot, me) for snapshot in snapshots.values()):
+            return  # peers reach the node, even if it is behind NAT
         yield unreachable(node)
+    if advertised is not None:
+        yield from _diagnose_nat(views, advertised)
+
+
+def _diagnose_nat(views: Mapping[str, View], advertised: Address) -> Iterator[Finding]:
     for name, view in views.items():
-        if (
-            advertised is not None
-            and view.nat_address is not None
-            and view.nat_address.host != advertised.host
-        ):
+        if view.nat_address is not None and view.nat_address.host != advertised.host:
             yield error(
                 Cause.ADVERTISE,
                 f"the advertised address {advertised} is probably unreachable because of NAT: {name} sees "

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 import json
 import tempfile
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
-from dataclasses import asdict, replace
+from dataclasses import asdict, dataclass, replace
 from functools import partial
-from itertools import chain, starmap
+from typing import NamedTuple
 
 import trio
 
@@ -54,6 +54,7 @@ from gossipgroups.formatting.rows import Fields
 from gossipgroups.formatting.text import printable
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.keys import KeyRing
+from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.runtime.admin.server import network_id
 from gossipgroups.transport.udp.advertise import first_address, has_address, is_loopback
 from gossipgroups.transport.udp.binding import open_datagrams, wildcard_for
@@ -61,6 +62,51 @@ from gossipgroups.transport.udp.interface import family
 
 MAX_VIEWS = 4
 """Maximum number of seeds queried for the cluster state."""
+
+
+class _Candidate(NamedTuple):
+    """A local node that the options select, with its status."""
+
+    node: LocalNode
+    state: Fields
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Survey:
+    """The results of the first probes, and the settings with which they were sent."""
+
+    connection: Connection
+    ring: KeyRing | None
+    start: Startup
+    node: NodeReport | None
+    """The running local node, if any."""
+    own: NodeReport | None
+    """The same node, unless the options describe a new one."""
+    bound: Address
+    """The address from which the probes were sent."""
+    advertised: Address | None
+    lost: Mapping[Address, str]
+    """Labels of the running node's dead and busy peers."""
+    contacts: Mapping[Address, Contact]
+    """The result for each address of the same family as `bound`."""
+
+    @property
+    def settings(self) -> ProbeSettings:
+        """The settings by which the results are interpreted."""
+        return ProbeSettings(
+            cluster=self.connection.cluster,
+            key_ids=self.start.key_ids,
+            slow=self.connection.config.probe_timeout,
+        )
+
+    @property
+    def advertised_contact(self) -> Contact | None:
+        """The result for the advertised address, if it was probed."""
+        return None if self.advertised is None else self.contacts.get(self.advertised)
+
+    def is_known(self, address: Address) -> bool:
+        """Return whether the running node knows a peer at this address that has one of our keys."""
+        return self.node is not None and self.node.knows(address, self.start.key_ids)
 
 
 async def check(connection: Connection, selector: str | None, as_json: bool) -> int:
@@ -78,7 +124,7 @@ async def check(connection: Connection, selector: str | None, as_json: bool) -> 
     else:
         for finding in findings:
             print(printable(f"{finding.level:<5}  {finding.text}"))
-    return not is_healthy
+    return 0 if is_healthy else 1
 
 
 async def diagnose(connection: Connection, selector: str | None) -> list[Finding]:
@@ -86,106 +132,53 @@ async def diagnose(connection: Connection, selector: str | None) -> list[Finding
     running, silent = await trio.to_thread.run_sync(find_nodes)
     if connection.seeds is None:
         connection = with_local_cluster(connection, running, selector)
-    states = await _read_states(running, connection, selector)
-    node = await _choose_node(states, connection)
+    candidates = await _read_candidates(running, connection, selector)
+    node = await _choose_node(candidates, connection)
     silent = [pid for pid in silent if network_id(pid) in (None, network_id())]
-    findings = [
-        *diagnose_silent(silent, REPLY_TIMEOUT),
-        *chain.from_iterable(starmap(diagnose_application, states)),
-    ]
+
+    findings = list(diagnose_silent(silent, REPLY_TIMEOUT))
+    for candidate in candidates:
+        findings += diagnose_application(candidate.node, candidate.state)
     if node is not None:
         findings += diagnose_running(node)
-        # Unset options default to those of the running node.
-        seeds = node.state["seeds"] if connection.seeds is None else connection.seeds
-        connection = replace(
-            connection,
-            bind=connection.bind or node.state["bind"],
-            seeds=None if seeds is None else tuple(seeds),
-            keys=connection.keys or node.state["keys"],
-        )
-    clusters = {local.cluster for local in running} - {connection.cluster}
-    start, ring = await _dry_run(connection, node, tuple(sorted(clusters)))
+        connection = _with_defaults_of(node, connection)
+
+    other_clusters = {local.cluster for local in running} - {connection.cluster}
+    start, ring = await _dry_run(connection, node, tuple(sorted(other_clusters)))
     start = replace(start, is_silent=bool(silent))
     if not start.can_probe(node):
         return [*findings, *diagnose_start(start, node)]
-    names, lost = start.addresses(), {} if node is None else node.lost()
-    # A different port means that the options describe a new node, not the running one.
-    own = node if node is not None and start.bind.port in (0, node.port) else None
-    bound = start.bind
-    if start.error or (is_loopback(bound.host) and not all(is_loopback(peer.host) for peer in names)):
-        bound = Address("::" if ":" in bound.host else "0.0.0.0", 0)  # noqa: S104
-    elif own is not None:
-        bound = bound._replace(port=0)
-    advertised = await _advertised_address(connection, bound, names, own)
-    addresses = {
-        peer for peer in (advertised, *names, *lost) if peer is not None and family(peer) == family(bound)
-    }
-    contacts = await contact_all(bound, addresses, connection.cluster, ring)
-    if not start.has_seeds:  # a killed process leaves a stale directory entry
-        stale = {str(peer) for peer in names if contacts[peer].error is DeliveryError.CLOSED}
-        start = replace(start, seeds={seed: start.seeds[seed] for seed in start.seeds if seed not in stale})
-        names = start.addresses()
-    findings += diagnose_start(start, node)
-    # A key mismatch, which `diagnose_start` already reported, would also fail the probe of our own address.
-    shares_keys = (
-        node is None
-        or node.key_ids == start.key_ids
-        or {*node.key_ids[:1], *start.key_ids[:1]} <= {*node.key_ids} & {*start.key_ids}
-    )
-    # A node that waits for a seed in the background answers nobody else.
-    is_starting = own is not None and own.state.get("phase") == "starting"
-    if advertised in contacts and shares_keys and not (is_starting and _is_silent(contacts[advertised])):
-        node_id = None if own is None else own.node_id
-        findings.append(
-            diagnose_advertised(contacts[advertised], node_id, is_local=has_address(advertised.host))
-        )
-    settings = ProbeSettings(
-        cluster=connection.cluster, key_ids=start.key_ids, slow=connection.config.probe_timeout
-    )
-    known = {address for address in contacts if node is not None and node.knows(address, start.key_ids)}
-    for address, name in names.items():
-        if address != advertised:
-            findings += diagnose_contact(name, contacts[address], settings, is_known=address in known)
-    for address, name in lost.items():
-        if address in contacts and address not in names:
-            findings += diagnose_lost(name, contacts[address], settings, is_known=address in known)
-    others = [peer for peer in names if _is_peer(contacts[peer], node)][:MAX_VIEWS]
-    views = {names[peer]: await _fetch_view(connection, bound, peer) for peer in others}
-    sources = list(views.values())
-    if not sources and advertised is not None and advertised in contacts and _is_peer(contacts[advertised]):
-        sources = [await _fetch_view(connection, bound, advertised)]  # the local node may be the only seed
-        if sources[0].snapshot is not None:
-            findings += diagnose_state(sources[0].snapshot, settings)
-    peers = choose_listeners((view.snapshot for view in sources if view.snapshot is not None), node)
-    return [
-        *findings,
-        *diagnose_listeners(await try_listeners(bound._replace(port=0), peers, connection.cluster, ring)),
-        *diagnose_views(views, node, settings, advertised if connection.advertise is None else None),
-    ]
+
+    survey = await _probe(connection, node, start, ring)
+    findings += diagnose_start(survey.start, node)
+    findings += _diagnose_own_address(survey)
+    findings += _diagnose_peers(survey)
+    findings += await _diagnose_cluster(survey)
+    return findings
 
 
-async def _read_states(
+async def _read_candidates(
     running: list[LocalNode], connection: Connection, selector: str | None
-) -> list[tuple[LocalNode, Fields]]:
+) -> list[_Candidate]:
     """Return the selected local nodes, each with its status."""
-    found: list[tuple[LocalNode, Fields]] = []
-    for candidate in running:
-        if candidate.cluster == connection.cluster and candidate.matches(selector):
+    candidates = []
+    for local in running:
+        if local.cluster == connection.cluster and local.matches(selector):
             with suppress(GossipError):  # the process exited
-                [state] = await trio.to_thread.run_sync(candidate.read, "check")
+                [state] = await trio.to_thread.run_sync(local.read, "check")
                 if state["network"] == network_id():
-                    found.append((candidate, state))
-    if not found and selector is not None:
+                    candidates.append(_Candidate(local, state))
+    if not candidates and selector is not None:
         raise GossipError(f"--ask {selector}: no such local node in cluster {connection.cluster!r}")
-    return found
+    return candidates
 
 
-async def _choose_node(found: list[tuple[LocalNode, Fields]], connection: Connection) -> NodeReport | None:
+async def _choose_node(candidates: list[_Candidate], connection: Connection) -> NodeReport | None:
     """Return the status report of a local node, preferring one with the same `bind`, then the oldest."""
-    if not found:
+    if not candidates:
         return None
     node, state = max(
-        found, key=lambda candidate: (candidate[1]["bind"] == connection.bind, candidate[0].seconds)
+        candidates, key=lambda candidate: (candidate.state["bind"] == connection.bind, candidate.node.seconds)
     )
     return NodeReport(
         name=str(node),
@@ -197,44 +190,49 @@ async def _choose_node(found: list[tuple[LocalNode, Fields]], connection: Connec
     )
 
 
+def _with_defaults_of(node: NodeReport, connection: Connection) -> Connection:
+    """Fill in the unset options with those of the running node."""
+    seeds = node.state["seeds"] if connection.seeds is None else connection.seeds
+    return replace(
+        connection,
+        bind=connection.bind or node.state["bind"],
+        seeds=None if seeds is None else tuple(seeds),
+        keys=connection.keys or node.state["keys"],
+    )
+
+
 async def _dry_run(
     connection: Connection, node: NodeReport | None, clusters: tuple[str, ...]
 ) -> tuple[Startup, KeyRing | None]:
     """Rehearse a node's startup, stopping before the first datagram."""
-    given = connection.seeds
-    seeds: dict[str, tuple[Address, ...]] = {}
-    directory_fault, runtime_fault, keys_fault, ring = "", "", "", None
-    if given is None:
-        try:
-            await trio.to_thread.run_sync(_try_directory)
-        except OSError as error:
-            directory_fault = f"{error.filename or 'the per-user directory'}: {error.strerror or error}"
-        others = await LocalDirectory(connection.cluster).addresses()
-        seeds = {
-            str(address): (address,) for address in others if node is None or str(address) != node.address
-        }
+    if connection.seeds is None:
+        directory_fault = await trio.to_thread.run_sync(_find_directory_fault)
+        seeds = await _find_local_peers(connection.cluster, node)
         runtime_fault = find_runtime_fault()
     else:
-        seeds = await resolve_seeds(given, connection.cluster, connection.join_timeout)
-    try:
-        ring = None if connection.keys is None else ring_of(find_keys(connection.keys))
-    except GossipError as error:
-        keys_fault = str(error)
-    text = connection.bind or default_bind(given)
-    wanted = (await resolve(text, partial(_look_up, connection.join_timeout)))[:1]
-    if not wanted:
-        raise InvalidValue(f"cannot resolve bind address {text!r}; specify an address of this machine")
-    bind = wildcard_for(wanted[0], [address for addresses in seeds.values() for address in addresses])
+        directory_fault = runtime_fault = ""
+        seeds = await resolve_seeds(connection.seeds, connection.cluster, connection.join_timeout)
+
+    ring, keys_fault = None, ""
+    if connection.keys is not None:
+        try:
+            ring = ring_of(find_keys(connection.keys))
+        except GossipError as error:
+            keys_fault = str(error)
+
+    wanted = await _resolve_bind(connection)
+    bind = wildcard_for(wanted, [address for addresses in seeds.values() for address in addresses])
     failure = OSError()
-    if node is None or bind.port not in (0, node.port):
+    if not _is_port_of(node, bind):
         bind, failure = await _try_to_bind(bind)
+
     start = Startup(
-        wanted=wanted[0],
+        wanted=wanted,
         bind=bind,
         error=failure.errno or 0,
         reason=failure.strerror or "",
         seeds=seeds,
-        has_seeds=given is not None,
+        has_seeds=connection.seeds is not None,
         directory_fault=directory_fault,
         runtime_fault=runtime_fault,
         keys_fault=keys_fault,
@@ -243,6 +241,25 @@ async def _dry_run(
         clusters=clusters,
     )
     return start, ring
+
+
+def _is_port_of(node: NodeReport | None, bind: Address) -> bool:
+    """Return whether `bind` describes the running node. A different port describes a new node."""
+    return node is not None and bind.port in (0, node.port)
+
+
+async def _find_local_peers(cluster: str, node: NodeReport | None) -> dict[str, tuple[Address, ...]]:
+    """Return the other nodes in the per-user directory, in the form of resolved seeds."""
+    addresses = await LocalDirectory(cluster).addresses()
+    return {str(address): (address,) for address in addresses if node is None or str(address) != node.address}
+
+
+async def _resolve_bind(connection: Connection) -> Address:
+    text = connection.bind or default_bind(connection.seeds)
+    addresses = await resolve(text, partial(_look_up, connection.join_timeout))
+    if not addresses:
+        raise InvalidValue(f"cannot resolve bind address {text!r}; specify an address of this machine")
+    return addresses[0]
 
 
 async def resolve_seeds(
@@ -267,6 +284,15 @@ async def _look_up(seconds: float, name: str) -> list[str]:
     return []
 
 
+def _find_directory_fault() -> str:
+    """Return why a node could not write to the per-user directory, or an empty string."""
+    try:
+        _try_directory()
+    except OSError as error:
+        return f"{error.filename or 'the per-user directory'}: {error.strerror or error}"
+    return ""
+
+
 def _try_directory() -> None:
     """Write a test file to the per-user directory. Raises `OSError`, for example if the disk is full."""
     directory = make_directory()
@@ -287,6 +313,49 @@ async def _try_to_bind(bind: Address) -> tuple[Address, OSError]:
     return datagrams.address, OSError()
 
 
+async def _probe(
+    connection: Connection, node: NodeReport | None, start: Startup, ring: KeyRing | None
+) -> _Survey:
+    """Probe the advertised address, the seeds, and the peers that the running node has lost."""
+    seeds = start.addresses()
+    lost = {} if node is None else node.lost()
+    own = node if _is_port_of(node, start.bind) else None
+    bound = _probing_address(start, own)
+    advertised = await _advertised_address(connection, bound, seeds, own)
+    addresses = {
+        peer for peer in (advertised, *seeds, *lost) if peer is not None and family(peer) == family(bound)
+    }
+    contacts = await contact_all(bound, addresses, connection.cluster, ring)
+    return _Survey(
+        connection=connection,
+        ring=ring,
+        start=start if start.has_seeds else _without_stale_entries(start, contacts),
+        node=node,
+        own=own,
+        bound=bound,
+        advertised=advertised,
+        lost=lost,
+        contacts=contacts,
+    )
+
+
+def _probing_address(start: Startup, own: NodeReport | None) -> Address:
+    """Return the address to send probes from, which is as close to the node's own as possible."""
+    has_remote_seed = not all(is_loopback(seed.host) for seed in start.addresses())
+    if start.error or (is_loopback(start.bind.host) and has_remote_seed):
+        # `diagnose_start` reports the bind address. The seeds can still be tested from a wildcard.
+        return Address("::" if ":" in start.bind.host else "0.0.0.0", 0)  # noqa: S104
+    if own is not None:
+        return start.bind._replace(port=0)  # the running node holds its port
+    return start.bind
+
+
+def _without_stale_entries(start: Startup, contacts: Mapping[Address, Contact]) -> Startup:
+    """Omit the local nodes whose ports are closed, because a killed process leaves its directory entry."""
+    stale = {str(peer) for peer in start.addresses() if contacts[peer].error is DeliveryError.CLOSED}
+    return replace(start, seeds={seed: found for seed, found in start.seeds.items() if seed not in stale})
+
+
 async def _advertised_address(
     connection: Connection, bound: Address, seeds: Iterable[Address], own: NodeReport | None
 ) -> Address | None:
@@ -301,6 +370,68 @@ async def _advertised_address(
         bound = bound._replace(port=own.port or address.port)
     look_up = partial(_look_up, connection.join_timeout)
     return await first_address(bound, connection.advertise, [*seeds], look_up) if bound.port else None
+
+
+def _diagnose_own_address(survey: _Survey) -> Iterator[Finding]:
+    """Yield whether the advertised address reaches the node, if its probe can tell."""
+    contact, own = survey.advertised_contact, survey.own
+    if contact is None:
+        return
+    if survey.node is not None and not _can_communicate(survey.node.key_ids, survey.start.key_ids):
+        return  # `diagnose_start` reports the mismatch, which fails this probe too
+    is_starting = own is not None and own.state.get("phase") == "starting"
+    if is_starting and _is_silent(contact):
+        return  # a node that waits for a seed in the background answers nobody else
+    node_id = None if own is None else own.node_id
+    yield diagnose_advertised(contact, node_id, is_local=has_address(contact.address.host))
+
+
+def _can_communicate(key_ids: tuple[str, ...], other_ids: tuple[str, ...]) -> bool:
+    """Return whether each side has the other's primary key, or neither has any key."""
+    primary_ids = {*key_ids[:1], *other_ids[:1]}
+    return primary_ids <= set(key_ids) & set(other_ids)
+
+
+def _diagnose_peers(survey: _Survey) -> Iterator[Finding]:
+    """Yield the findings from the probes of the seeds, and then of the other lost peers."""
+    seeds, contacts, settings = survey.start.addresses(), survey.contacts, survey.settings
+    for address, name in seeds.items():
+        if address != survey.advertised:
+            yield from diagnose_contact(name, contacts[address], settings, is_known=survey.is_known(address))
+    for address, name in survey.lost.items():
+        if address in contacts and address not in seeds:
+            yield from diagnose_lost(name, contacts[address], settings, is_known=survey.is_known(address))
+
+
+async def _diagnose_cluster(survey: _Survey) -> list[Finding]:
+    """Fetch the cluster's state from the seeds that replied, and test the TCP listeners that it names."""
+    connection, node, bound = survey.connection, survey.node, survey.bound
+    seeds = survey.start.addresses()
+    replied = [seed for seed in seeds if _is_peer(survey.contacts[seed], node)]
+    views = {seeds[seed]: await _fetch_view(connection, bound, seed) for seed in replied[:MAX_VIEWS]}
+    snapshots = [view.snapshot for view in views.values() if view.snapshot is not None]
+
+    findings: list[Finding] = []
+    # The local node may be the only seed.
+    if not views and (local_snapshot := await _fetch_local_snapshot(survey)) is not None:
+        snapshots = [local_snapshot]
+        findings += diagnose_state(local_snapshot, survey.settings)
+
+    peers = choose_listeners(snapshots, node)
+    outcomes = await try_listeners(bound._replace(port=0), peers, connection.cluster, survey.ring)
+    findings += diagnose_listeners(outcomes)
+    detected_address = survey.advertised if connection.advertise is None else None
+    findings += diagnose_views(views, node, survey.settings, detected_address)
+    return findings
+
+
+async def _fetch_local_snapshot(survey: _Survey) -> Snapshot | None:
+    """Return the cluster's state from the node at the advertised address, if one replied there."""
+    contact = survey.advertised_contact
+    if contact is None or not _is_peer(contact):
+        return None
+    view = await _fetch_view(survey.connection, survey.bound, contact.address)
+    return view.snapshot
 
 
 def _is_peer(contact: Contact, node: NodeReport | None = None) -> bool:

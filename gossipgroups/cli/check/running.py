@@ -82,21 +82,32 @@ class NodeReport:
     def lost(self) -> dict[Address, str]:
         """Return labels for recently failed and busy nodes, keyed by address."""
         live = {row["address"] for row in self.nodes if row["live"]}
-        lost = [
-            (row["status_seconds"], row)
+        dead = [
+            row
             for row in self.nodes
             if row["status"] == "dead" and row["address"] not in live and row["status_seconds"] is not None
             if row["name"] not in self.state.get("flapping", ())  # a probe would only blame a firewall
         ]
-        busy = {
-            read_address(row["address"]): f"node {row['name']!r} ({row['address']}, busy)"
-            for row in [row for row in self.nodes if row.get("busy")][:MAX_DEAD_PROBED]  # until 0.2.0
-        }
-        return busy | {
-            read_address(row["address"]): f"node {row['name']!r} ({row['address']}, dead for {seconds:.0f} s)"
-            for seconds, row in sorted(lost, key=lambda entry: entry[0])[:MAX_DEAD_PROBED]
-            if seconds < MAX_DEAD_AGE
-        }
+        dead.sort(key=lambda row: row["status_seconds"])
+        busy = [row for row in self.nodes if row.get("busy")]  # until 0.2.0
+        labels = {}
+        for row in busy[:MAX_DEAD_PROBED]:
+            labels[read_address(row["address"])] = _label(row, "busy")
+        for row in dead[:MAX_DEAD_PROBED]:
+            if (seconds := row["status_seconds"]) < MAX_DEAD_AGE:
+                labels[read_address(row["address"])] = _label(row, f"dead for {seconds:.0f} s")
+        return labels
+
+    @property
+    def is_unanswered(self) -> bool:
+        """Whether some peers have had time to send an ack, but none of them has."""
+        peers = [row for row in self.nodes if row["live"] and row["node_id"] != self.node_id]
+        established = [row for row in peers if (row.get("status_seconds") or 0.0) > FIRST_ACK_TIMEOUT]
+        return bool(established) and all(row.get("round_trip_seconds") is None for row in established)
+
+
+def _label(row: Mapping[str, Any], status: str) -> str:
+    return f"node {row['name']!r} ({row['address']}, {status})"
 
 
 def read_address(text: str) -> Address:
@@ -121,11 +132,8 @@ def diagnose_running(node: NodeReport) -> Iterator[Finding]:
     state = node.state
     if state.get("phase") == "starting":
         yield error(Cause.NOBODY, f"{node.name} is still starting: no seed has replied yet")
-    peers = [row for row in node.nodes if row["live"] and row["node_id"] != node.node_id]
-    established = [row for row in peers if (row.get("status_seconds") or 0.0) > FIRST_ACK_TIMEOUT]
-    is_unanswered = bool(established) and all(row.get("round_trip_seconds") is None for row in established)
     yield good(Cause.NODE, f"{node.name} is running locally and responding")
-    if not state.get("reachable", True) or is_unanswered:
+    if not state.get("reachable", True) or node.is_unanswered:
         yield unreachable(node)
     yield from _diagnose_dropped(node)
     for limit, count in state.get("over_limit", {}).items():
@@ -140,6 +148,11 @@ def diagnose_running(node: NodeReport) -> Iterator[Finding]:
             f"{node.name} failed to send {state['unsent']} datagrams since startup: the send buffer "
             "was full, there was no route, or the local firewall blocked them",
         )
+    yield from _diagnose_delays(node)
+
+
+def _diagnose_delays(node: NodeReport) -> Iterator[Finding]:
+    state = node.state
     if state.get("stalls", 0) > max(STALL_ALLOWANCE, node.seconds / STALL_INTERVAL):
         yield note(
             Cause.SLOW,
@@ -150,10 +163,11 @@ def diagnose_running(node: NodeReport) -> Iterator[Finding]:
         yield error(Cause.SLOW, f"node {name!r} keeps being declared dead while it runs. {FLAPPING_ADVICE}")
     if state.get("late"):
         names = ", ".join(map(repr, state.get("delayed_by", ())))
+        culprits = f", above all {names}, for which it last waited" if names else ""
         yield note(
             Cause.SLOW,
             f"{node.name} emitted events for {state['late']} changes before they had converged. Check for "
-            "packet loss and slow nodes" + (names and f", above all {names}, for which it last waited"),
+            f"packet loss and slow nodes{culprits}",
         )
 
 
