@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import asdict, dataclass
 from typing import Any
 
 import click
@@ -17,6 +18,9 @@ from gossipgroups.cli.running import reported_errors
 from gossipgroups.discovery.key_source import KeyFile
 from gossipgroups.errors import name_list
 from gossipgroups.protocol.keys import PLAIN, Key, KeyRing
+
+_Node = Mapping[str, Any]
+"""A row of `gossipgroups nodes --json`."""
 
 
 @click.command()
@@ -147,59 +151,84 @@ def _list_keys(path: str, as_json: bool) -> None:
         open_console().print(table(("key", "use"), rows))
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _KeyUsage:
+    """The ids of the nodes that have or lack one key. The fields are those of the JSON output."""
+
+    key_id: str
+    used_by: list[str]
+    accepted_by: list[str]
+    lacked_by: list[str]
+    lacked_by_dead: list[str]
+
+
 def _show_keys(connection: Connection, selector: str | None, as_json: bool) -> None:
     """Print which live nodes have each key, and which dead nodes a missing key may have cut off."""
     from gossipgroups.cli.query.show import print_rows  # noqa: PLC0415
     from gossipgroups.cli.query.sources import choose_source  # noqa: PLC0415
 
-    source = choose_source(connection, selector, with_dead=True)
-    known = source.read("nodes")
-    live_names = {row["name"] for row in known if row["live"]}
-    live_addresses = {row["address"] for row in known if row["live"]}
+    nodes = choose_source(connection, selector, with_dead=True).read("nodes")
+    live = [node for node in nodes if node["live"]]
+    dead = _dead_without_successor(nodes, live)
+    key_ids = {key_id for node in live for key_id in _key_ids_of(node)}
+    usages = [_usage_of(key_id, live, dead) for key_id in sorted(key_ids)]
 
-    def is_missing(row: Mapping[str, Any]) -> bool:
-        has_restarted = row["name"] in live_names or row["address"] in live_addresses
-        return row["status"] == "dead" and not has_restarted
-
-    def lacking(key_id: str, nodes: Iterable[Mapping[str, Any]]) -> list[str]:
-        return [row["node_id"] for row in nodes if key_id not in keys_of[row["node_id"]]]
-
-    live, dead = [row for row in known if row["live"]], list(filter(is_missing, known))
-    keys_of = {row["node_id"]: row["key_ids"] or [PLAIN.id] for row in known}
-    ids = [row["node_id"] for row in live]
-    rows: list[dict[str, Any]] = [
-        {
-            "key_id": key_id,
-            "used_by": [node_id for node_id in ids if keys_of[node_id][0] == key_id],
-            "accepted_by": [node_id for node_id in ids if key_id in keys_of[node_id]],
-            "lacked_by": lacking(key_id, live),
-            "lacked_by_dead": lacking(key_id, dead),
-        }
-        for key_id in sorted({key_id for node_id in ids for key_id in keys_of[node_id]})
-    ]
-    names = {row["node_id"]: row["name"] for row in known}
+    names = {node["node_id"]: node["name"] for node in nodes}
+    columns = ("key", "used by", "accepted by", "lacked by")
     cells = [
         (
-            row["key_id"],
-            f"{len(row['used_by'])} of {len(live)}",
-            f"{len(row['accepted_by'])} of {len(live)}",
-            name_list(tuple(names[node_id] for node_id in row["lacked_by"])),
+            usage.key_id,
+            f"{len(usage.used_by)} of {len(live)}",
+            f"{len(usage.accepted_by)} of {len(live)}",
+            _list_names(usage.lacked_by, names),
         )
-        for row in rows
+        for usage in usages
     ]
-    columns = ("key", "used by", "accepted by", "lacked by")
-    print_rows(rows, as_json, columns, cells, numbers=columns[1:3])
-    for row in () if as_json else rows:
-        if row["lacked_by"] and not row["used_by"]:
-            # The nodes advertise the same ids whether the key is half added or half removed.
-            holders = name_list(tuple(names[node_id] for node_id in row["accepted_by"]))
-            print(f"Only {holders} accept(s) the unused key {row['key_id']}. Finish adding or removing it.")
-        if 0 < len(row["used_by"]) < len(live):
-            users = name_list(tuple(names[node_id] for node_id in row["used_by"]))
-            print(f"Do not remove key {row['key_id']} while {users} use(s) it.")
-        if row["used_by"] and row["lacked_by_dead"]:
-            absent = name_list(tuple(names[node_id] for node_id in row["lacked_by_dead"]))
-            print(f"Not counted, because dead: {absent}. Any that still runs needs key {row['key_id']}.")
+    print_rows(list(map(asdict, usages)), as_json, columns, cells, numbers=("used by", "accepted by"))
+    if not as_json:
+        for usage in usages:
+            for line in _advise(usage, len(live), names):
+                print(line)
+
+
+def _dead_without_successor(nodes: Sequence[_Node], live: Sequence[_Node]) -> list[_Node]:
+    """Return the dead nodes, except those that have restarted under the same name or at the same address."""
+    names = {node["name"] for node in live}
+    addresses = {node["address"] for node in live}
+    dead = [node for node in nodes if node["status"] == "dead"]
+    return [node for node in dead if node["name"] not in names and node["address"] not in addresses]
+
+
+def _key_ids_of(node: _Node) -> Sequence[str]:
+    """Return the ids of the keys that a node accepts. It encrypts with the first."""
+    return node["key_ids"] or [PLAIN.id]
+
+
+def _usage_of(key_id: str, live: Sequence[_Node], dead: Sequence[_Node]) -> _KeyUsage:
+    return _KeyUsage(
+        key_id=key_id,
+        used_by=[node["node_id"] for node in live if _key_ids_of(node)[0] == key_id],
+        accepted_by=[node["node_id"] for node in live if key_id in _key_ids_of(node)],
+        lacked_by=[node["node_id"] for node in live if key_id not in _key_ids_of(node)],
+        lacked_by_dead=[node["node_id"] for node in dead if key_id not in _key_ids_of(node)],
+    )
+
+
+def _advise(usage: _KeyUsage, live_count: int, names: Mapping[str, str]) -> Iterator[str]:
+    """Yield the warnings about a key whose rotation is incomplete."""
+    if usage.lacked_by and not usage.used_by:
+        # The nodes advertise the same ids whether the key is half added or half removed.
+        holders = _list_names(usage.accepted_by, names)
+        yield f"Only {holders} accept(s) the unused key {usage.key_id}. Finish adding or removing it."
+    if 0 < len(usage.used_by) < live_count:
+        yield f"Do not remove key {usage.key_id} while {_list_names(usage.used_by, names)} use(s) it."
+    if usage.used_by and usage.lacked_by_dead:
+        absent = _list_names(usage.lacked_by_dead, names)
+        yield f"Not counted, because dead: {absent}. Any that still runs needs key {usage.key_id}."
+
+
+def _list_names(node_ids: Iterable[str], names: Mapping[str, str]) -> str:
+    return name_list(tuple(names[node_id] for node_id in node_ids))
 
 
 def _key_role(key_id: str, *, seals: bool) -> str:
