@@ -7,6 +7,7 @@ import signal
 import threading
 import time
 import traceback
+from dataclasses import dataclass
 from types import FrameType
 
 import trio
@@ -19,36 +20,79 @@ IDLE_LOAD = 0.005
 """The share of a CPU below which the process counts as blocked."""
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Sample:
+    """What a simulation was doing when the watchdog looked."""
+
+    virtual_time: float
+    cpu_time: float
+    step: object = None
+    """Identifies the turn or task step in progress. It is `None` while only the test's own code runs."""
+    frame: FrameType | None = None
+    """The stack that the simulation is waiting for."""
+    is_in_task: bool = False
+    """Whether that is the stack of a program's async task, rather than of a thread."""
+
+
 def watch(run: VirtualTime, trio_thread: int) -> None:
     """Check the progress of a simulation until it is closed. This runs in a real thread."""
-    now, step, cpu, stalled = run.now(), None, time.process_time(), 0.0
+    sample = _Sample(virtual_time=run.now(), cpu_time=time.process_time())
+    stalled = 0.0
     while not run.closed.wait(interval := turns.STALL_TIMEOUT / 10):
-        running, used, previous = run.running, time.process_time() - cpu, step
-        frame = python_internals.frame_of(running.real.ident if running else trio_thread)
-        awaited = run.real_threads.awaited
-        task = _task_of(frame) if run.async_programs and run.skips_waits and not running else None
-        step = (run.rounds, run.turns, task) if running or task or awaited else None
-        if (run.groups and run.now() == now) or (step is not None and step == previous):
-            # Count CPU time unless the process is blocked, so that a loaded machine changes nothing.
-            stalled += used if used > IDLE_LOAD * interval else interval
-        else:
+        previous, sample = sample, _take_sample(run, trio_thread)
+        is_stalled = _stands_still(run, previous, sample)
+        cpu_used = sample.cpu_time - previous.cpu_time
+        del previous  # its frame would keep a program's locals alive
+        if not is_stalled or _is_stopped_in_debugger(sample.frame):
             stalled = 0.0
-        now, cpu = run.now(), cpu + used
-        if awaited is not None:
-            frame = python_internals.frame_of(awaited.ident)
-        if stalled and _is_stopped_in_debugger(frame):
-            stalled = 0.0
-        elif stalled >= turns.STALL_TIMEOUT:
-            stalled, is_first = stalled if run.groups else 0.0, not run.is_aborted
-            run.abort(
-                f"virtual time stood still for {turns.STALL_TIMEOUT:g} s: a loop never waits, or something "
-                "waits for I/O or for a lock that was created before the simulation:\n"
-                + "".join(traceback.format_stack(frame))
-            )
-            if task and not awaited and (error := run.error) and not (is_first and run.groups):
-                python_internals.interrupt(trio_thread, _class_raising(error))
-                if not is_first and used <= IDLE_LOAD * interval:
-                    _end_wait_in_c(trio_thread)
+            continue
+        # Count CPU time unless the process is blocked, so that a loaded machine changes nothing.
+        is_blocked = cpu_used <= IDLE_LOAD * interval
+        stalled += interval if is_blocked else cpu_used
+        if stalled >= turns.STALL_TIMEOUT:
+            if not run.groups:
+                stalled = 0.0
+            _break_stall(run, trio_thread, sample, is_blocked=is_blocked)
+
+
+def _take_sample(run: VirtualTime, trio_thread: int) -> _Sample:
+    running, cpu_time = run.running, time.process_time()
+    frame = python_internals.frame_of(running.real.ident if running else trio_thread)
+    awaited = run.real_threads.awaited
+    may_be_in_task = run.async_programs and run.skips_waits and not running
+    task = _task_of(frame) if may_be_in_task else None
+    is_in_program = running or task or awaited
+    return _Sample(
+        step=(run.rounds, run.turns, task) if is_in_program else None,
+        virtual_time=run.now(),
+        cpu_time=cpu_time,
+        frame=frame if awaited is None else python_internals.frame_of(awaited.ident),
+        is_in_task=task is not None and awaited is None,
+    )
+
+
+def _stands_still(run: VirtualTime, previous: _Sample, sample: _Sample) -> bool:
+    """Return whether simulated threads have not let the clock advance, or one step has not ended."""
+    if run.groups and sample.virtual_time == previous.virtual_time:
+        return True
+    return sample.step is not None and sample.step == previous.step
+
+
+def _break_stall(run: VirtualTime, trio_thread: int, sample: _Sample, *, is_blocked: bool) -> None:
+    """Abort the run, and interrupt a stuck task. Later calls for the same run use more force."""
+    is_first_attempt = not run.is_aborted
+    run.abort(
+        f"virtual time stood still for {turns.STALL_TIMEOUT:g} s: a loop never waits, or something "
+        "waits for I/O or for a lock that was created before the simulation:\n"
+        + "".join(traceback.format_stack(sample.frame))
+    )
+    if not sample.is_in_task or run.error is None:
+        return
+    if is_first_attempt and run.groups:
+        return  # the abort unwinds the simulated threads first
+    python_internals.interrupt(trio_thread, _class_raising(run.error))
+    if is_blocked and not is_first_attempt:
+        _end_wait_in_c(trio_thread)
 
 
 def _end_wait_in_c(ident: int) -> None:
@@ -68,7 +112,9 @@ def _task_of(frame: FrameType | None) -> int | None:
     """Return a number that identifies the trio task on this stack, unless it is the test's own."""
     outermost = None
     while frame and frame.f_code is not trio.run.__code__:
-        outermost, frame = frame if frame.f_code.co_flags & inspect.CO_COROUTINE else outermost, frame.f_back
+        if frame.f_code.co_flags & inspect.CO_COROUTINE:
+            outermost = frame
+        frame = frame.f_back
     if outermost is None or outermost.f_back is None:
         return None
     for task in list(outermost.f_back.f_locals.values()):  # those of trio's scheduler
