@@ -109,25 +109,50 @@ def _take_document(params: dict[str, Any], actions: list[str]) -> dict[str, Any]
         document = {} if file is None else read(file)
     except InvalidValue as error:
         raise InvalidValue(f"{file}: {error}") from None
-    params["majority"] = params["majority"] or None
-    flags = {key: value for key in (*KEYS, *WORKLOAD_KEYS) if (value := params.pop(key)) is not None}
+    _apply_settings(params, document)
+    for fault in _take_faults(params, actions):
+        document.setdefault("fault", []).append(fault)
+    return document
+
+
+def _apply_settings(params: dict[str, Any], document: dict[str, Any]) -> None:
+    """Move the flags other than faults from `params` to `document`, where they replace the file's values."""
+    params["majority"] = params["majority"] or None  # without the flag, the file's value applies
+    flags = _take_given(params, (*KEYS, *WORKLOAD_KEYS))
     if params.get("program") is not None:
         for key in WORKLOAD_KEYS:
             if key in flags:
                 raise InvalidValue(f"--program runs its own jobs; remove --{key.replace('_', '-')}")
             document.pop(key, None)
-    document |= flags
+    document.update(flags)
     document["config"] = document.get("config", {}) | parse_assignments(params.pop("overrides"))
-    rolling = {key: value for key in ("every", "batch") if (value := params.pop(key)) is not None}
+
+
+def _take_faults(params: dict[str, Any], actions: list[str]) -> list[dict[str, Any]]:
+    """Remove the flags of faults from `params`, and return the faults in the order of `actions`."""
+    rolling = _take_given(params, ("every", "batch"))
     if rolling and "restart" not in actions:
         raise InvalidValue(f"--{next(iter(rolling))} applies only to --restart; add that flag")
     texts = {action: iter(params.pop(action)) for action in OUTAGES}
-    for action in actions:
-        text, has_time, time = next(texts[action]).partition("@")
-        target, has_duration, duration = text.partition(":")
-        fault = {action: target} | (rolling if action == "restart" else {})
-        if action == "lossy" and "=" in target:
-            fault["lossy"], _, fault["loss"] = target.rpartition("=")
-        fault |= ({"at": time} if has_time else {}) | ({"for": duration} if has_duration else {})
-        document.setdefault("fault", []).append(fault)
-    return document
+    return [_parse_fault(action, next(texts[action]), rolling) for action in actions]
+
+
+def _take_given(params: dict[str, Any], keys: tuple[str, ...]) -> dict[str, Any]:
+    """Remove these flags from `params`, and return those that were given."""
+    return {key: value for key in keys if (value := params.pop(key)) is not None}
+
+
+def _parse_fault(action: str, text: str, rolling: dict[str, Any]) -> dict[str, Any]:
+    """Convert TARGET[:DURATION][@TIME] to the keys of a fault in a scenario file."""
+    text, has_time, time = text.partition("@")
+    target, has_duration, duration = text.partition(":")
+    fault = {action: target}
+    if action == "restart":
+        fault |= rolling
+    if action == "lossy" and "=" in target:
+        fault["lossy"], _, fault["loss"] = target.rpartition("=")
+    if has_time:
+        fault["at"] = time
+    if has_duration:
+        fault["for"] = duration
+    return fault

@@ -6,7 +6,7 @@ from array import array
 from math import ceil, floor
 
 from gossipgroups.simulator.figures import Figures
-from gossipgroups.simulator.scenario import DOWN, Scenario
+from gossipgroups.simulator.scenario import DOWN, Outage, Phase, Scenario
 from gossipgroups.simulator.views import Views
 
 Summary = list[dict[str, Figures]]
@@ -29,53 +29,79 @@ class Traffic:
             self.datagrams[slot][second] += datagrams
             self.sent_bytes[slot][second] += size
 
+    def charge(self, figures: Figures, slot: int, first: int, last: int) -> None:
+        """Add a node's traffic to `figures`, from second `first` of the scenario until before `last`."""
+        window = slice(first + self._warm_up, last + self._warm_up)
+        figures.datagrams += sum(self.datagrams[slot][window])
+        figures.sent_bytes += sum(self.sent_bytes[slot][window])
+        figures.peak_bytes = max(figures.peak_bytes, *self.sent_bytes[slot][window])
+
+
+class _Uptimes:
+    """The time for which each node has a process."""
+
+    def __init__(self, scenario: Scenario) -> None:
+        self._outages: list[list[Outage]] = [[] for _ in range(scenario.slots)]
+        for phase in scenario.phases:
+            for outage in phase.outages:
+                if outage.kind in DOWN:
+                    for slot in outage.slots:
+                        self._outages[slot].append(outage)
+
+    def between(self, slot: int, since: float, until: float) -> float:
+        """Return a node's uptime between two times."""
+        overlaps = (min(outage.end, until) - max(outage.start, since) for outage in self._outages[slot])
+        return until - since - sum(max(0, overlap) for overlap in overlaps)
+
+    def running_slots(self, since: float, until: float) -> list[int]:
+        """Return the nodes that run at any moment between two times."""
+        return [slot for slot in range(len(self._outages)) if self.between(slot, since, until) > 1e-9]
+
 
 def summarise(scenario: Scenario, views: Views, traffic: Traffic, seed: int | None = None) -> Summary:
     """Return the figures of a finished run. Sides without a running node are omitted."""
     views.advance(scenario.duration)
-    downtimes: list[list[tuple[float, float]]] = [[] for _ in range(scenario.slots)]
-    for outage in (outage for phase in scenario.phases for outage in phase.outages if outage.kind in DOWN):
-        for slot in outage.slots:
-            downtimes[slot].append((outage.start, outage.end))
-
-    def uptime(slot: int, since: float, until: float) -> float:
-        return (
-            until - since - sum(max(0, min(end, until) - max(start, since)) for start, end in downtimes[slot])
-        )
-
+    uptimes = _Uptimes(scenario)
     summary: Summary = []
     for index, (phase, until) in enumerate(zip(scenario.phases, scenario.window_ends(), strict=True)):
-        affected, end = phase.slots, phase.end
         sides = {}
-        for is_affected in (True, False):
-            slots = [
-                slot
-                for slot in range(scenario.slots)
-                if (slot in affected) == is_affected and uptime(slot, phase.start, until) > 1e-9
-            ]
-            if not slots:
-                continue
-            figures = sides["affected" if is_affected else "others"] = views.figures[index, is_affected]
+        for side, slots in _divide(uptimes.running_slots(phase.start, until), phase).items():
+            is_affected = phase.slots.issuperset(slots)
+            figures = sides[side] = views.figures[index, is_affected]
             figures.nodes = len(slots)
             if figures.evicted and seed is not None:
                 figures.evicted_in_seeds.add(seed)
-            stop = until
+
+            traffic_end = until
             if phase.outages:
+                end = phase.end
                 recovered = max(views.correct_at(slot, end, until) for slot in slots)
                 figures.recoveries.add(recovered - end)
                 is_lasting_loss = phase.is_lossy and end == phase.start  # its traffic never recovers
-                stop = until if is_lasting_loss else min(recovered, until)
+                if not is_lasting_loss:
+                    traffic_end = min(recovered, until)
+
             first = floor(phase.start)
-            last = max(first + 1, ceil(stop))
-            window = slice(first + scenario.warm_up, last + scenario.warm_up)
+            last = max(first + 1, ceil(traffic_end))
             for slot in slots:
-                figures.node_seconds += uptime(slot, first, min(last, scenario.duration))
-                figures.datagrams += sum(traffic.datagrams[slot][window])
-                figures.sent_bytes += sum(traffic.sent_bytes[slot][window])
-                figures.peak_bytes = max(figures.peak_bytes, *traffic.sent_bytes[slot][window])
-        is_undivided = len(sides) == 1 and (not affected or "affected" in sides)
-        summary.append({"all": sides.popitem()[1]} if is_undivided else sides)
+                figures.node_seconds += uptimes.between(slot, first, min(last, scenario.duration))
+                traffic.charge(figures, slot, first, last)
+        summary.append(sides)
     return summary
+
+
+def _divide(running: list[int], phase: Phase) -> dict[str, list[int]]:
+    """Return the running nodes by side. No side is empty."""
+    targets = phase.slots
+    affected = [slot for slot in running if slot in targets]
+    others = [slot for slot in running if slot not in targets]
+    if not running:
+        return {}
+    if not targets or not others:
+        return {"all": running}
+    if not affected:  # the targets are down throughout
+        return {"others": others}
+    return {"affected": affected, "others": others}
 
 
 def pool(total: Summary, summary: Summary) -> None:

@@ -12,7 +12,7 @@ from bisect import bisect_right
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable
 from math import inf
-from typing import Literal
+from typing import Literal, NamedTuple
 
 from gossipgroups.simulator.figures import Figures
 from gossipgroups.simulator.scenario import DOWN, OF_LINKS, SUSPENDED, Outage, Scenario
@@ -23,16 +23,25 @@ reachable ones.
 """
 Listener = Callable[[float, int, State, int], None]
 """Receives the time, a slot, its state and the size of its view, whenever these may have changed."""
-Cause = tuple[int, Outage]
-"""An outage, preceded by the index of its phase."""
+
+
+class Cause(NamedTuple):
+    """An outage, with the index of its phase."""
+
+    phase: int
+    outage: Outage
 
 
 def _by_start(cause: Cause) -> tuple[float, int]:
-    return cause[1].start, cause[0]
+    return cause.outage.start, cause.phase
 
 
 def _by_end(cause: Cause) -> tuple[float, int]:
-    return cause[1].end, cause[0]
+    return cause.outage.end, cause.phase
+
+
+def _contains(bitmap: int, slot: int) -> bool:
+    return bool(bitmap >> slot & 1)
 
 
 def _bitmap(slots: Iterable[int]) -> int:
@@ -61,7 +70,7 @@ class Views:
         for index, phase in enumerate(scenario.phases):
             for outage in phase.outages:
                 for slot in slots if outage.kind == "cut" else outage.slots:
-                    self._outages[slot].append((index, outage))
+                    self._outages[slot].append(Cause(index, outage))
         self._everyone = self._down = _bitmap(slots)
         self._exited = 0
         """Nodes without a running program. Unless an outage is the cause, views may still hold them."""
@@ -127,33 +136,58 @@ class Views:
     ) -> None:
         """Record a join or leave callback. `is_voluntary` means that a program asked for the leave."""
         self.advance(now)
-        if self._down >> observer & 1 or joined == bool(self._views[observer] >> subject & 1):
+        if _contains(self._down, observer) or joined == _contains(self._views[observer], subject):
             return
         self._views[observer] ^= 1 << subject
-        cause = (self._join_cause if joined else self._leave_cause)(now, observer, subject)
-        is_intended = not joined and cause is None and bool(is_voluntary or self._exited >> subject & 1)
-        if (joined or is_intended) and is_intended != bool(self._outsiders >> subject & 1):
-            self._outsiders ^= 1 << subject
-            self._check_all(now)
-        self._check(now, observer)
-        phase, outage = cause or (self._phase_without_cause(now, observer, subject), None)
-        figures = self.figures[phase, observer in self._affected[phase]]
-        figures.callbacks += 1
-        figures.unconverged += not converged
-        if outage is None:
-            figures.false_leaves += not (joined or is_intended)
-        elif joined:
-            figures.joins.add(now - outage.end)
+        if joined:
+            figures = self._record_join(now, observer, subject)
         else:
-            figures.leaves.add(now - outage.start)
-            figures.late_leaves += now >= outage.end
-        if joined or cause is None:
+            figures = self._record_leave(now, observer, subject, is_voluntary=is_voluntary)
+        self._check(now, observer)
+        figures.callbacks += 1
+        if not converged:
+            figures.unconverged += 1
+
+    def _record_join(self, now: float, observer: int, subject: int) -> Figures:
+        """Record a join, and return the figures of the phase that caused it."""
+        cause = self._join_cause(now, observer, subject)
+        self._explained_at[observer][subject] = now
+        self._set_outsider(now, subject, is_outsider=False)
+        figures = self._figures_for(cause, now, observer, subject)
+        if cause is not None:
+            figures.joins.add(now - cause.outage.end)
+        return figures
+
+    def _record_leave(self, now: float, observer: int, subject: int, *, is_voluntary: bool) -> Figures:
+        """Record a leave, and return the figures of the phase that caused it."""
+        cause = self._leave_cause(now, observer, subject)
+        self._left_at[observer][subject] = now
+        figures = self._figures_for(cause, now, observer, subject)
+        if cause is not None:
+            figures.leaves.add(now - cause.outage.start)
+            if now >= cause.outage.end:
+                figures.late_leaves += 1
+            is_eviction = cause.outage.kind not in DOWN
+        else:
             self._explained_at[observer][subject] = now
-        if not joined:
-            self._left_at[observer][subject] = now
-            has_exited = self._down >> subject & 1 or (outage is not None and outage.kind in DOWN)
-            if not (has_exited or is_intended):
-                figures.evicted.add(subject)
+            is_intended = is_voluntary or _contains(self._exited, subject)
+            if is_intended:
+                self._set_outsider(now, subject, is_outsider=True)
+            else:
+                figures.false_leaves += 1
+            is_eviction = not is_intended
+        if is_eviction and not _contains(self._down, subject):
+            figures.evicted.add(subject)
+        return figures
+
+    def _set_outsider(self, now: float, slot: int, *, is_outsider: bool) -> None:
+        if is_outsider != _contains(self._outsiders, slot):
+            self._outsiders ^= 1 << slot
+            self._check_all(now)
+
+    def _figures_for(self, cause: Cause | None, now: float, observer: int, subject: int) -> Figures:
+        phase = self._phase_without_cause(now, observer, subject) if cause is None else cause.phase
+        return self.figures[phase, observer in self._affected[phase]]
 
     def _phase_without_cause(self, now: float, observer: int, subject: int) -> int:
         """Return the phase of a loss on the link between two nodes, or else the one that started last."""
@@ -169,20 +203,21 @@ class Views:
         last_leave = self._left_at[observer][subject]
         last_join = self._explained_at[observer][subject]
         ongoing, ended = [], []
-        for phase, outage in self._outages[subject]:
+        for cause in self._outages[subject]:
+            outage = cause.outage
             if -inf < outage.start <= now and outage.hides(subject, observer):
                 if now < outage.end:
-                    ongoing.append((phase, outage))
+                    ongoing.append(cause)
                 elif last_leave < outage.start and last_join < outage.end and now < outage.end + self._grace:
-                    ended.append((phase, outage))
+                    ended.append(cause)
         return min(ongoing, key=_by_start) if ongoing else max(ended, key=_by_start, default=None)
 
     def _join_cause(self, now: float, observer: int, subject: int) -> Cause | None:
         """Return the last outage that kept the subject out of the observer's view."""
         since = self._explained_at[observer][subject]
-        causes = [entry for entry in self._outages[subject] if entry[1].hides(subject, observer)]
-        causes += [entry for entry in self._outages[observer] if entry[1].kind in DOWN]
-        return max((cause for cause in causes if since < cause[1].end <= now), key=_by_end, default=None)
+        causes = [cause for cause in self._outages[subject] if cause.outage.hides(subject, observer)]
+        causes += [cause for cause in self._outages[observer] if cause.outage.kind in DOWN]
+        return max((cause for cause in causes if since < cause.outage.end <= now), key=_by_end, default=None)
 
     def _check_all(self, now: float) -> None:
         for slot in range(len(self._views)):
@@ -190,7 +225,9 @@ class Views:
 
     def _check(self, now: float, slot: int) -> None:
         state = self._state(slot)
-        if (state in ("stale", "incomplete")) != len(self._flips[slot]) % 2:
+        is_wrong = state in ("stale", "incomplete")
+        was_wrong = len(self._flips[slot]) % 2 == 1
+        if is_wrong != was_wrong:
             self._flips[slot].append(now)
         if self._listener is not None:
             self._listener(now, slot, state, self._views[slot].bit_count())
