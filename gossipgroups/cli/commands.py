@@ -10,7 +10,7 @@ import json
 import logging
 import sys
 from dataclasses import replace
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -33,6 +33,9 @@ from gossipgroups.discovery.key_source import LITERAL_KEY_ERROR
 from gossipgroups.errors import without_password
 from gossipgroups.parsing import parse_duration, parse_timeout
 from gossipgroups.protocol.keys import looks_like_key
+
+if TYPE_CHECKING:
+    from gossipgroups.cli.node.on_change import Command
 
 _CONTEXT_SETTINGS = {"help_option_names": ["-h", "--help"], "max_content_width": 100}
 
@@ -210,10 +213,10 @@ def node(  # noqa: PLR0913  (one argument per option)
       gossipgroups node --seeds 192.0.2.7:7946,192.0.2.8:7946 --json
       gossipgroups node gossip://192.0.2.7/blue --set listener_port=7946
     """  # noqa: D301  (click needs the literal \b)
-    if alone:
-        connection = (
-            replace(connection, start_alone=True) if connection.seeds else replace(connection, seeds=())
-        )
+    if alone and connection.seeds:
+        connection = replace(connection, start_alone=True)
+    elif alone:
+        connection = replace(connection, seeds=())
     if capabilities is not None and not groups:
         raise click.UsageError("--capabilities requires --group")
     if min_nodes is not None and http is None:
@@ -222,20 +225,9 @@ def node(  # noqa: PLR0913  (one argument per option)
         raise click.UsageError("--stdin: standard input is closed")
     if on_change is not None and not (groups or watched):
         raise click.UsageError("--on-change requires --group or --watch")
-    for name, value in (("timeout", on_change_timeout), ("interval", on_change_interval)):
-        if value is not None and on_change is None:
-            raise click.UsageError(f"--on-change-{name} requires --on-change")
-    from gossipgroups.cli.node.on_change import Command, split_command  # noqa: PLC0415
+    command = _parse_on_change(on_change, on_change_timeout, on_change_interval, connection)
     from gossipgroups.cli.node.run import NodeSettings, run_node  # noqa: PLC0415
 
-    with usage_errors():
-        limit = parse_timeout(60 if on_change_timeout is None else on_change_timeout, "--on-change-timeout")
-        pause = parse_duration(
-            0 if on_change_interval is None else on_change_interval, "--on-change-interval"
-        )
-        command = (
-            None if on_change is None else Command(split_command(on_change), limit, connection.keys, pause)
-        )
     settings = NodeSettings(
         member_id=member_id if member_id is not None else default_member_id(),
         groups=tuple(dict.fromkeys(groups)),
@@ -247,6 +239,23 @@ def node(  # noqa: PLR0913  (one argument per option)
         on_change=command,
     )
     run_async(lambda: run_node(settings, connection, as_json))
+
+
+def _parse_on_change(
+    text: str | None, timeout: str | None, interval: str | None, connection: Connection
+) -> Command | None:
+    """Return the command that `--on-change` and its two related flags describe, if any."""
+    if text is None:
+        for name, value in (("timeout", timeout), ("interval", interval)):
+            if value is not None:
+                raise click.UsageError(f"--on-change-{name} requires --on-change")
+        return None
+    from gossipgroups.cli.node.on_change import Command, split_command  # noqa: PLC0415
+
+    with usage_errors():
+        limit = parse_timeout(60 if timeout is None else timeout, "--on-change-timeout")
+        pause = parse_duration(0 if interval is None else interval, "--on-change-interval")
+        return Command(split_command(text), limit, connection.keys, pause)
 
 
 @gossipgroups.command()

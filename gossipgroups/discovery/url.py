@@ -357,15 +357,7 @@ def _parse_url(text: str, overrides: Mapping[str, object]) -> GossipUrl:
     in_url = _parse_query(text, query)
     if any(map(looks_like_key, (query, *in_url.values()))):
         raise InvalidValue(_LITERAL_KEY_ERROR)
-    given = {name: value for name, value in {**in_url, **overrides}.items() if name in OPTIONS}
-    if given.get("keys") == "":
-        # A template may have left it empty by mistake. That must not turn encryption off.
-        raise InvalidValue(
-            "'keys' must not be empty; specify a key file or 'env:NAME', or omit it to disable encryption"
-        )
-    if "://" in str(given.get("keys")):
-        raise InvalidValue("'keys' must be the path of a key file or 'env:NAME', not a URL")
-    given = {name: value for name, value in given.items() if value != ""}
+    given = _merge_options(in_url, overrides)
     named = overrides.get("seeds", authority or None)
     seeds = None if named is None else parse_seeds(named)
     cluster: Any = overrides["cluster"] if "cluster" in overrides else _parse_cluster(text, path)
@@ -380,6 +372,19 @@ def _parse_url(text: str, overrides: Mapping[str, object]) -> GossipUrl:
         options=MappingProxyType({name: value for name, value in in_url.items() if name not in given}),
         redacted=None if redacted == text else redacted,
     )
+
+
+def _merge_options(in_url: Mapping[str, str], overrides: Mapping[str, object]) -> dict[str, object]:
+    """Return the known options that have a value. An override wins, and an empty one unsets its option."""
+    given = {name: value for name, value in {**in_url, **overrides}.items() if name in OPTIONS}
+    if given.get("keys") == "":
+        # A template may have left it empty by mistake. That must not turn encryption off.
+        raise InvalidValue(
+            "'keys' must not be empty; specify a key file or 'env:NAME', or omit it to disable encryption"
+        )
+    if "://" in str(given.get("keys")):
+        raise InvalidValue("'keys' must be the path of a key file or 'env:NAME', not a URL")
+    return {name: value for name, value in given.items() if value != ""}
 
 
 def _split_url(text: str) -> tuple[str, str, str]:

@@ -104,27 +104,23 @@ class Schedule:
                     run_in_virtual_time(self.seed, play)
             except BaseException as group:
                 error = first_exception(group)  # hypothesis distinguishes failures by their origin
-                if isinstance(error, RuntimeError | InvalidValue) and any(
-                    text in str(error) for text in ("no running event loop", "only be awaited in asyncio")
-                ):
-                    error.add_note('for an asyncio program, pass backend="asyncio"')
-                _explain(error, cluster.recorder.history(), page)
-                if cluster.recorder.warning:
-                    error.add_note(f"warning: {cluster.recorder.warning}")
-                error.add_note("a program that iterates over a set repeats only with the same PYTHONHASHSEED")
-                error.add_note(f"to keep this case, paste it above the test:\n@example({self!r})")
+                self._annotate(error, cluster, page)
                 raise error from error.__cause__
             finally:
                 played.happened += cluster.happened
-        warning = cluster.recorder.warning
-        if cluster.unchecked and not warning:
-            warning = (
-                f"the checks did not cover {', '.join(cluster.unchecked)}, where the program exited by "
-                "itself; checks receive only the running hosts, so make it run until it is stopped"
-            )
-        if warning:
+        if warning := _warning_of(cluster):
             played.warning = warning
             warnings.warn(warning, RuntimeWarning, stacklevel=2)
+
+    def _annotate(self, error: BaseException, cluster: Cluster, page: Path | None) -> None:
+        """Add the notes that explain a failure, and how to repeat it."""
+        if _is_missing_asyncio(error):
+            error.add_note('for an asyncio program, pass backend="asyncio"')
+        _explain(error, cluster.recorder.history(), page)
+        if cluster.recorder.warning:
+            error.add_note(f"warning: {cluster.recorder.warning}")
+        error.add_note("a program that iterates over a set repeats only with the same PYTHONHASHSEED")
+        error.add_note(f"to keep this case, paste it above the test:\n@example({self!r})")
 
     def __repr__(self) -> str:
         steps = "".join(f"\n    {step!r}," for step in self.steps)
@@ -138,6 +134,24 @@ class Schedule:
         for line in rest:
             printer.break_()
             printer.text(line)
+
+
+def _is_missing_asyncio(error: BaseException) -> bool:
+    """Return whether the error shows that an asyncio program was run with another back end."""
+    symptoms = ("no running event loop", "only be awaited in asyncio")
+    return isinstance(error, RuntimeError | InvalidValue) and any(text in str(error) for text in symptoms)
+
+
+def _warning_of(cluster: Cluster) -> str | None:
+    """Return why a run that passed has tested less than it seems to, if it has."""
+    if cluster.recorder.warning:
+        return cluster.recorder.warning
+    if cluster.unchecked:
+        return (
+            f"the checks did not cover {', '.join(cluster.unchecked)}, where the program exited by "
+            "itself; checks receive only the running hosts, so make it run until it is stopped"
+        )
+    return None
 
 
 @contextmanager

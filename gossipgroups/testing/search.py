@@ -119,11 +119,7 @@ def search(
     """
     found = SearchResults()
     deadline = time.time() + seconds
-    end = first_seed + (sys.maxsize if cases is None else cases)
-    batches = (
-        Assignment(where, range(start, min(start + CASES_PER_BATCH, end)), deadline, timeout)
-        for start in range(first_seed, end, CASES_PER_BATCH)
-    )
+    batches = _batches(where, first_seed, cases, deadline, timeout)
     inbox: SimpleQueue[Message | Outcome] = SimpleQueue()
     console = Console(stderr=True, markup=False, emoji=False, soft_wrap=True)
 
@@ -141,7 +137,8 @@ def search(
             running = 0
             while not found.is_futile and not (exit_first and found.failed):
                 remaining = deadline - time.time()
-                for batch in islice(batches, jobs - running if remaining > 0 else 0):
+                free_workers = jobs - running if remaining > 0 else 0
+                for batch in islice(batches, free_workers):
                     submit(batch).add_done_callback(inbox.put)
                     running += 1
                 if not running:
@@ -150,14 +147,13 @@ def search(
                     record(
                         Refused("some workers never reported; check that they are running and in time sync")
                     )
-                status = f"{found.played:,} schedules, {len(found.shortest)} distinct failures"
-                suffix = "" if remaining > 0 else "; waiting for the last schedules"
-                progress.update(task, completed=seconds - remaining, description=status + suffix)
+                progress.update(task, completed=seconds - remaining, description=_status(found, remaining))
                 try:
                     received = inbox.get(timeout=0.5)
                 except Empty:
                     continue
-                running -= isinstance(received, Future)
+                if isinstance(received, Future):
+                    running -= 1
                 for message in _unpack(received):
                     record(message)
     except KeyboardInterrupt:
@@ -166,6 +162,19 @@ def search(
         if not isinstance(received := inbox.get(), Future):
             record(received)
     return found
+
+
+def _batches(
+    where: str, first_seed: int, cases: int | None, deadline: float, timeout: float
+) -> Iterator[Assignment]:
+    end = first_seed + (sys.maxsize if cases is None else cases)
+    for start in range(first_seed, end, CASES_PER_BATCH):
+        yield Assignment(where, range(start, min(start + CASES_PER_BATCH, end)), deadline, timeout)
+
+
+def _status(found: SearchResults, remaining: float) -> str:
+    status = f"{found.played:,} schedules, {len(found.shortest)} distinct failures"
+    return status if remaining > 0 else f"{status}; waiting for the last schedules"
 
 
 @contextmanager
