@@ -521,6 +521,16 @@ def run_script(script: str) -> subprocess.CompletedProcess[str]:
     )
 
 
+def test_inherited_stream_refuses_even_its_buffered_events(monkeypatch: pytest.MonkeyPatch) -> None:
+    with cluster(1) as [one], one.events("workers") as stream:
+        one.create_group("workers").get(LIMIT)
+        with monkeypatch.context() as as_if_forked:
+            as_if_forked.setattr(one._handle, "_process", os.getpid() + 1)
+            with pytest.raises(gg.CoordinatorClosed, match="does not run in its fork"):
+                next(stream)
+        assert isinstance(next(stream), gg.GroupCreated)
+
+
 FORK_IN_A_BLOCK = """
 import os
 import gossipgroups as gg
