@@ -44,7 +44,10 @@ def owner(members: Iterable[str] | Mapping[str, float], key: OwnedKey) -> str | 
         if weight:
             score = (_exponential(hashed, member) / weight, member)
             best = score if best is None else min(best, score)
-    return None if best is None else best[1]
+    if best is None:
+        return None
+    _, winner = best
+    return winner
 
 
 def shard_of(key: OwnedKey, count: int) -> int:

@@ -51,7 +51,7 @@ def _stop_on_error(handle: NodeHandle) -> Iterator[None]:
     except Exception as error:
         is_ending = handle.is_draining or draining(handle).done() or handle.phase != "running"
         # A stop interrupts calls and jobs by design, and a crash has already been logged.
-        if is_ending and ExceptionGroup("", [error]).split((CoordinatorClosed, CancelledError))[1] is None:
+        if is_ending and _is_interruption(error):
             return
         logger.exception(
             "coordinator %(coordinator)r is stopping because its start or its on_ready function failed",
@@ -60,3 +60,8 @@ def _stop_on_error(handle: NodeHandle) -> Iterator[None]:
         report_error(error)
         if not handle.is_forked:
             handle.fail(error)
+
+
+def _is_interruption(error: Exception) -> bool:
+    _, others = ExceptionGroup("", [error]).split((CoordinatorClosed, CancelledError))
+    return others is None

@@ -152,7 +152,8 @@ async def _ask(node: Coordinator, query: Query, connection: Connection) -> tuple
     except GroupNotCreated:
         if len(node.nodes()) == 1:
             # Report missing keys, if they are the cause.
-            _local_seeds(connection, (other for other in find_nodes()[0] if other.name != node.node.name))
+            running, _ = find_nodes()
+            _local_seeds(connection, (other for other in running if other.name != node.node.name))
             raise GossipError(not_found_message(connection.cluster)) from None
         raise missing_group(query.group, connection.cluster, tuple(sorted(node.get_groups()))) from None
     return replies, members

@@ -71,6 +71,7 @@ def numeric_host(host: str) -> str | None:
     """Return the canonical form of a numeric host, or `None` for a name or an address with a scope."""
     try:
         ipaddress.ip_address(host)
-        return parse_endpoint(host, default_port=0)[0]
+        canonical, _ = parse_endpoint(host, default_port=0)
     except ValueError:
         return None
+    return canonical

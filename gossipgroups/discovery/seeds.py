@@ -155,7 +155,8 @@ class NamedSeeds:
         """The latest addresses of all seeds, in the order of the seeds."""
         addresses = [address for lookup in self._lookups.values() for address in lookup.addresses]
         if self._own is not None and self.is_directory:
-            addresses.append(self._own[0])  # a node that is its own seed may start a cluster
+            own_address, _ = self._own
+            addresses.append(own_address)  # a node that is its own seed may start a cluster
         return tuple(dict.fromkeys(addresses))
 
     @property

@@ -415,7 +415,8 @@ def default_bind(seeds: tuple[str, ...] | None) -> str:
     - If all seeds are IPv6 addresses: all IPv6 interfaces, as an IPv4 socket could not reach them.
     - Otherwise: all IPv4 interfaces.
     """
-    hosts = [parse_endpoint(seed, default_port=DEFAULT_PORT)[0] for seed in seeds or ()]
+    endpoints = [parse_endpoint(seed, default_port=DEFAULT_PORT) for seed in seeds or ()]
+    hosts = [host for host, _ in endpoints]
     ipv6 = bool(hosts) and all(":" in host for host in hosts)
     if all(map(_is_loopback, hosts)):
         return "[::1]:0" if ipv6 else "127.0.0.1:0"

@@ -12,4 +12,4 @@ def printable(text: str) -> str:
 
 def counted(count: int, noun: str) -> str:
     """Return text such as "1 node" or "1,000 nodes"."""
-    return f"{count:,} {noun}{'s' * (count != 1)}"
+    return f"{count:,} {noun}" if count == 1 else f"{count:,} {noun}s"

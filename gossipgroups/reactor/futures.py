@@ -49,7 +49,10 @@ class Future(Generic[T]):
     @property
     def error(self) -> BaseException | None:
         """The exception, if the future has failed."""
-        return self._outcomes[0][1] if self._outcomes else None
+        if not self._outcomes:
+            return None
+        _, error, _ = self._outcomes[0]
+        return error
 
     def describe(self) -> str:
         """Return the state, for the `repr` of a public object."""

@@ -302,14 +302,14 @@ class Loop:
         """Pop and return the nodes that are due."""
         due: list[Scheduled] = []
         while self._next_due() <= now:
-            node = heappop(self._queue)[2]
+            _, _, node = heappop(self._queue)
             node.queued = inf
             due.append(node)
         return due
 
     def _purge_stale(self) -> None:
         """Purge stale entries, which could otherwise take a day to reach the top of the heap."""
-        current = {entry[2]: entry for entry in self._queue if entry[0] == entry[2].queued < inf}
+        current = {node: (at, number, node) for at, number, node in self._queue if at == node.queued < inf}
         self._queue[:] = current.values()
         heapify(self._queue)
 

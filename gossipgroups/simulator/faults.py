@@ -167,8 +167,9 @@ class Resolver:
         """Plan a rolling restart. It skips the nodes that another fault affects when their turn comes."""
         plan: _Plan = {}
         for position, slot in enumerate(slots):
-            if (until := self._restart_of(slot)[1]) > at:
-                raise _conflict(slot, until)
+            _, restarted = self._restart_of(slot)
+            if restarted > at:
+                raise _conflict(slot, restarted)
             number = position // fault.batch
             start = round(at + number * fault.every, 6) if number else at
             if self._free_at[slot] <= start:
@@ -197,7 +198,8 @@ class Resolver:
             self._free_at[slot] = end
             occupied.append(slot)
         if not occupied:
-            raise _conflict(slots[0], self._restart_of(slots[0])[1])
+            _, restarted = self._restart_of(slots[0])
+            raise _conflict(slots[0], restarted)
         if kind in DOWN and end == inf:
             self._removed.update(occupied)
         return occupied

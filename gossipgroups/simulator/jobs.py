@@ -5,7 +5,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from itertools import groupby, pairwise
+from itertools import pairwise
 from math import inf
 from typing import Any
 
@@ -81,7 +81,8 @@ def summarise_jobs(scenario: Scenario, lanes: Lanes) -> JobSummary:
     )
 
     def phase_at(time: float) -> int:
-        return actions[bisect_right(actions, (time, inf)) - 1][1]
+        _, index = actions[bisect_right(actions, (time, inf)) - 1]
+        return index
 
     run_end = scenario.warm_up + scenario.duration
     summary: JobSummary = {}
@@ -94,15 +95,22 @@ def summarise_jobs(scenario: Scenario, lanes: Lanes) -> JobSummary:
             for workers, start, end in _problems(lane):
                 index, length = phase_at(start), min(end, run_end) - start
                 spans = phases[index].overlap if workers else phases[index].idle
-                spans.pool(Spans((index, workers) not in counted, length, length, end == inf))
+                new_shards = 0 if (index, workers) in counted else 1
+                unfinished = 1 if end == inf else 0
+                spans.pool(Spans(shards=new_shards, longest=length, total=length, unfinished=unfinished))
                 counted.add((index, workers))
     return summary
 
 
 def _problems(lane: Lane) -> Iterator[tuple[int, float, float]]:
     """Yield each gap as (0, start, end), and each overlap as (2, start, end)."""
-    counts = ((1 if workers is None else min(2, len(workers)), time) for time, workers in lane)
-    starts = [next(same) for _, same in groupby(counts, key=lambda count: count[0])]
+    starts: list[tuple[int, float]] = []
+    previous = None
+    for time, hosts in lane:
+        count = 1 if hosts is None else min(2, len(hosts))
+        if count != previous:
+            starts.append((count, time))
+        previous = count
     for (workers, start), (_, end) in pairwise([*starts, (1, inf)]):
         if workers != 1:
             yield workers, start, end

@@ -80,7 +80,8 @@ def _split(sized: list[_Sized], width: int) -> list[list[_Sized]]:
     uses = Counter(column.heading.strip() for column, _ in sized)
     runs: list[list[_Sized]] = []
     for entry in sized[len(keys) :]:
-        if runs and uses[entry[0].heading.strip()] > 1 and _width([*keys, *runs[-1], entry]) <= width:
+        column, _ = entry
+        if runs and uses[column.heading.strip()] > 1 and _width([*keys, *runs[-1], entry]) <= width:
             runs[-1].append(entry)
         else:
             runs.append([entry])

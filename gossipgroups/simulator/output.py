@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import asdict, replace
-from itertools import groupby
 from math import inf
 from textwrap import fill, wrap
 from typing import Any
@@ -57,7 +56,7 @@ def describe(scenario: Scenario) -> str:
     zones = f" in {len(scenario.zones)} zones" if len(scenario.zones) > 1 else ""
     preset = asdict(PRESETS[scenario.preset]())
     overrides = [
-        f"{name}={value:g}{'s' * is_duration(name)}"
+        f"{name}={value:g}s" if is_duration(name) else f"{name}={value:g}"
         for name, value in asdict(scenario.config).items()
         if value != preset[name]
     ]
@@ -68,8 +67,10 @@ def describe(scenario: Scenario) -> str:
     settings = [size, f"{scenario.preset} preset", *overrides, latency, f"{100 * scenario.loss:g}% loss"]
     if (job := scenario.job) is not None:
         settings.append(counted(job.shards or 1, "shard"))
-        settings += [] if job.majority is None else [f"majority of {job.majority.of}"]
-        settings += [f"at least {job.min_members} members"] * (job.min_members > 1)
+        if job.majority is not None:
+            settings.append(f"majority of {job.majority.of}")
+        if job.min_members > 1:
+            settings.append(f"at least {job.min_members} members")
     return f"{', '.join(settings)}, {scenario.duration:g} s"
 
 
@@ -137,7 +138,8 @@ def _names(slots: Iterable[int]) -> list[str]:
 
 def listed(items: Sequence[object]) -> str:
     """List the first few items."""
-    return ", ".join(map(str, items[:MAX_LISTED])) + ", ..." * (len(items) > MAX_LISTED)
+    text = ", ".join(map(str, items[:MAX_LISTED]))
+    return f"{text}, ..." if len(items) > MAX_LISTED else text
 
 
 def _late(figures: Figures) -> str:
@@ -146,9 +148,13 @@ def _late(figures: Figures) -> str:
 
 def _ranges(slots: Iterable[int]) -> list[str]:
     """Name the slots as a fault's target does, such as node1-8."""
-    runs = groupby(enumerate(sorted(slots)), lambda pair: pair[1] - pair[0])
-    consecutive = ([slot for _, slot in run] for _, run in runs)
-    return [node_name(run[0]) + f"-{run[-1] + 1}" * (len(run) > 1) for run in consecutive]
+    runs: list[list[int]] = []
+    for slot in sorted(slots):
+        if runs and slot == runs[-1][-1] + 1:
+            runs[-1].append(slot)
+        else:
+            runs.append([slot])
+    return [f"{node_name(run[0])}-{run[-1] + 1}" if len(run) > 1 else node_name(run[0]) for run in runs]
 
 
 def _evicted(figures: Figures) -> str:
@@ -156,7 +162,8 @@ def _evicted(figures: Figures) -> str:
     if figures.runs == 1:
         return text
     seeds = sorted(figures.evicted_in_seeds)
-    return f"{text} in {len(seeds):,} of {figures.runs:,} runs (seed{'s' * (len(seeds) > 1)} {listed(seeds)})"
+    noun = "seeds" if len(seeds) > 1 else "seed"
+    return f"{text} in {len(seeds):,} of {figures.runs:,} runs ({noun} {listed(seeds)})"
 
 
 def _explain_leaves(phase: Phase, sides: dict[str, Figures]) -> Iterator[str]:
@@ -192,7 +199,8 @@ def _legend(summaries: Iterable[Summary]) -> str:
 def _span_cells(spans: Spans) -> list[str]:
     if not spans.shards:
         return ["0", "-", "-"]
-    return [shown(spans.shards), ">" * bool(spans.unfinished) + _number(spans.longest), _number(spans.total)]
+    longest = f">{_number(spans.longest)}" if spans.unfinished else _number(spans.longest)
+    return [shown(spans.shards), longest, _number(spans.total)]
 
 
 def _job_cells(figures: JobFigures) -> list[str]:
@@ -232,7 +240,8 @@ def report(scenario: Scenario, result: Result, source: str) -> str:
     """Return the summary of all groups, jobs and exceptions for a terminal."""
     parts = [fill(f"{describe(scenario)}. {source}", WIDTH, break_on_hyphens=False)]
     for group, title in _group_titles(result).items():
-        parts.append("\n".join([*[title] * bool(title), *_group_lines(scenario, result.groups[group])]))
+        heading = [title] if title else []
+        parts.append("\n".join([*heading, *_group_lines(scenario, result.groups[group])]))
     parts.append(fill(_legend(result.groups.values()), WIDTH))
     for name, rows in _job_rows(scenario, result.jobs).items():
         parts.append("\n".join([name, *_job_lines(scenario, rows)]))
@@ -248,9 +257,8 @@ def report(scenario: Scenario, result: Result, source: str) -> str:
 
 
 def _exceptions_title(result: Result, count: int) -> str:
-    return counted(result.exception_count, "exception") + f", the first {count}" * (
-        count < result.exception_count
-    )
+    title = counted(result.exception_count, "exception")
+    return f"{title}, the first {count}" if count < result.exception_count else title
 
 
 def _aligner(rows: Iterable[Sequence[str]]) -> Callable[[Sequence[str]], str]:

@@ -9,6 +9,7 @@ from gossipgroups.simulator.scenario import GROUP, Scenario, node_name
 from gossipgroups.simulator.summary import Traffic
 from gossipgroups.simulator.views import State
 from gossipgroups.testing.page.lanes import Lanes
+from gossipgroups.testing.page.track import TrackPoint, extend_track
 
 STATES: tuple[State, ...] = get_args(State)
 MAX_FRAMES = 2000
@@ -28,16 +29,15 @@ class Recording:
         self._traffic = traffic
         self._end = self._ms(scenario.duration)
         self._frame = MIN_FRAME_MS * ceil(self._end / MAX_FRAMES / MIN_FRAME_MS)
-        self._tracks: list[list[tuple[int, int, int]]] = [[] for _ in range(scenario.slots)]
+        self._tracks: list[list[TrackPoint]] = [[] for _ in range(scenario.slots)]
 
     def note(self, now: float, slot: int, state: State, members: int) -> None:
         """Record a node's state and the size of its view."""
         time = self._ms(now) // self._frame * self._frame
         track = self._tracks[slot]
-        if track and track[-1][0] == time:
+        if track and track[-1].time == time:
             track.pop()
-        if not track or track[-1][1:] != (STATES.index(state), members):
-            track.append((time, STATES.index(state), members))
+        extend_track(track, TrackPoint(time, STATES.index(state), members))
 
     def json(self) -> dict[str, Any]:
         """Return the data that `run.js` plays."""

@@ -50,7 +50,8 @@ def simulate(
             raise first_exception(group) from None
     result = observer.finish(network.trace.hexdigest())
     if result.exceptions and cluster.errors:
-        result.traceback = _format_traceback(cluster.errors[0][2])
+        _, _, first_error = cluster.errors[0]
+        result.traceback = _format_traceback(first_error)
     if (
         backend != "threads"
         and "" in result.groups

@@ -150,8 +150,9 @@ class Medium:
             return True
         tokens, since = self._refusals.get((host, sender), (ICMP_BURST, now))
         tokens = min(ICMP_BURST, tokens + max(0.0, now - since) * ICMP_RATE)
-        self._refusals[host, sender] = (tokens - (tokens >= 1), now)
-        return tokens >= 1
+        is_allowed = tokens >= 1
+        self._refusals[host, sender] = (tokens - 1 if is_allowed else tokens, now)
+        return is_allowed
 
     def carry(
         self, source: Address, target: Address, size: int, now: float, chance: Rng | None = None

@@ -296,7 +296,10 @@ def _name(item: pytest.Item) -> str:
 
 
 def _skip_reason(report: pytest.CollectReport | pytest.TestReport) -> str:
-    return report.longrepr[2] if isinstance(report.longrepr, tuple) else "Skipped"
+    if not isinstance(report.longrepr, tuple):
+        return "Skipped"
+    _, _, reason = report.longrepr
+    return reason
 
 
 def _length(schedule: Schedule | None) -> int:

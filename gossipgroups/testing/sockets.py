@@ -304,7 +304,8 @@ class SimulatedUdp:
                     await trio.sleep_forever()
                 self._deliver(trio.current_time())
                 while self._calls and self._calls[0][0] <= trio.current_time():
-                    heappop(self._calls)[3]()
+                    _, _, _, action = heappop(self._calls)
+                    action()
                 self._wake_idle(trio.current_time())
         finally:
             # If the trio run was cancelled, the next one must start with an empty network.

@@ -233,7 +233,8 @@ class VirtualLoop(asyncio.BaseEventLoop):
     def _call_ready(self) -> None:
         """Run the callbacks that are due. Any that they schedule run in the next iteration."""
         while self._timers and self._timers[0][0] <= self.time():
-            self._ready.append(heappop(self._timers)[2])
+            _, _, handle = heappop(self._timers)
+            self._ready.append(handle)
         ready, self._ready = deque(self._ready), []
         with self._running():
             try:

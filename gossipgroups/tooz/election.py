@@ -124,7 +124,8 @@ class Election:
 def leader(candidates_untrusted: Mapping[str, Any]) -> str | None:
     """Return the leader among these candidates, or `None` if there are none."""
     terms = ((_term(capabilities), member) for member, capabilities in candidates_untrusted.items())
-    return min(((term, member) for term, member in terms if term is not None), default=(0, None))[1]
+    _, first = min(((term, member) for term, member in terms if term is not None), default=(0, None))
+    return first
 
 
 def _term(capabilities_untrusted: Any) -> int | None:

@@ -42,7 +42,8 @@ class ContainErrors:
 
 def _is_connection_failure(error: Exception) -> bool:
     """Return whether the client disconnected or stopped reading, which the server handles."""
-    return ExceptionGroup("", [error]).split(OSError)[1] is None
+    _, others = ExceptionGroup("", [error]).split(OSError)
+    return others is None
 
 
 class LocalHostsOnly:

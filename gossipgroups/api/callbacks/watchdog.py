@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from itertools import dropwhile
 from math import inf
 from types import FrameType
+from typing import NamedTuple
 
 from gossipgroups.api.callbacks.watches import Kind, MemberEvent, Watch
 from gossipgroups.logs import logger
@@ -42,24 +43,29 @@ class PlainCall:
             warn_of_stuck_callback(self.watch, self.event, self.frames())
 
 
+class _Removed(NamedTuple):
+    kind: Kind
+    name: str
+
+
 class RemovedWatches:
     """The watches that a stop removed. The next run has `PATIENCE`, or until its end, to add them again."""
 
     def __init__(self) -> None:
-        self._groups: dict[str, list[tuple[Kind, str]]] = {}
+        self._groups: dict[str, list[_Removed]] = {}
         self._warn_at = inf
 
     def add(self, watches: Iterable[Watch]) -> None:
         """Record the watches that a stop removes."""
         self._warn_at = inf
         for watch in watches:
-            self._groups.setdefault(watch.group, []).append((watch.kind, watch.name))
+            self._groups.setdefault(watch.group, []).append(_Removed(watch.kind, watch.name))
 
     def replace(self, watch: Watch) -> None:
         """Forget one removed watch of the same kind. Without one, `watch_group` stands in for all."""
         removed = self._groups.pop(watch.group, [])
-        if same := [entry for entry in removed if entry[0] is watch.kind]:
-            removed.remove(max(same, key=lambda entry: entry[1] == watch.name))
+        if same := [entry for entry in removed if entry.kind is watch.kind]:
+            removed.remove(max(same, key=lambda entry: entry.name == watch.name))
         if removed and (same or not watch.has_all_events):
             self._groups[watch.group] = removed
 

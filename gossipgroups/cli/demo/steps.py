@@ -60,7 +60,7 @@ class Step:
         latencies = {
             observer: max(0.0, at - self.caused_at) * 1000 for observer, at in self.reported_at.items()
         }
-        return dict(sorted(latencies.items(), key=lambda item: item[1]))
+        return {observer: latencies[observer] for observer in sorted(latencies, key=latencies.__getitem__)}
 
     def row(self) -> dict[str, Any]:
         """Return the step for the JSON output."""

@@ -10,6 +10,7 @@ from gossipgroups.formatting.text import printable
 from gossipgroups.testing.history import Failure, Fault, History, ProcessChange, ViewChange
 from gossipgroups.testing.page.lanes import Lanes
 from gossipgroups.testing.page.template import render_run
+from gossipgroups.testing.page.track import TrackPoint, extend_track
 from gossipgroups.testing.timeline import timeline
 
 LABELS = {
@@ -59,11 +60,11 @@ def history_page(history: History, title: str) -> str:
     return render_run(title, title, introduction, summary, record)
 
 
-def _tracks(history: History, group: str | None) -> list[list[tuple[int, int, int]]]:
-    """Return (time, index of the state, members seen) for every change of each host."""
+def _tracks(history: History, group: str | None) -> list[list[TrackPoint]]:
+    """Return each host's track, which has a point for every change."""
     views: dict[str, set[str]] = {host: set() for host in history.hosts}
     statuses = dict.fromkeys(history.hosts, "started" if history.dropped else "exited")
-    tracks: dict[str, list[tuple[int, int, int]]] = {host: [] for host in history.hosts}
+    tracks: dict[str, list[TrackPoint]] = {host: [] for host in history.hosts}
     for time, entries in groupby(history.entries, key=lambda entry: _ms(entry.time)):
         for entry in entries:
             if isinstance(entry, ProcessChange):
@@ -75,9 +76,8 @@ def _tracks(history: History, group: str | None) -> list[list[tuple[int, int, in
                 (view.add if entry.change == "joined" else view.discard)(entry.member)
         members = {member for host in views for member in views[host] if history.members.get(member) == host}
         for host, view in views.items():
-            note = list(LABELS).index(_state(statuses[host], view, members)), len(view)
-            if not tracks[host] or tracks[host][-1][1:] != note:
-                tracks[host].append((time, *note))
+            state = list(LABELS).index(_state(statuses[host], view, members))
+            extend_track(tracks[host], TrackPoint(time, state, len(view)))
     return list(tracks.values())
 
 

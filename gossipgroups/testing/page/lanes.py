@@ -4,15 +4,23 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 from gossipgroups.formatting.text import counted, printable
 from gossipgroups.testing.history import Entry, JobChange, JobName, ProcessChange
 
 Workers = tuple[str, ...] | None
 """The hosts that run a shard and are not paused, or `None` if it has returned and needs none."""
-Lane = list[tuple[float, Workers]]
-"""A shard's workers from each time onwards."""
+
+
+class LanePoint(NamedTuple):
+    """A shard's workers from `time` onwards."""
+
+    time: float
+    workers: Workers
+
+
+Lane = list[LanePoint]
 _Shard = tuple[JobName, int]
 
 
@@ -32,7 +40,7 @@ class Lanes:
     def open(self, time: float, job: JobName) -> None:
         """Count a job's shards as idle from this time, unless the job is already known."""
         if job not in self.lanes:
-            self.lanes[job] = [[(time, ())] for _ in range(job.shards or 1)]
+            self.lanes[job] = [[LanePoint(time, ())] for _ in range(job.shards or 1)]
 
     def add(self, entry: Entry) -> None:
         """Apply an entry. An end without a start, as in a truncated history, is ignored."""
@@ -62,11 +70,12 @@ class Lanes:
     def _update(self, time: float, shard: _Shard) -> None:
         running = tuple(host for host in self._hosts[shard] if host not in self._paused)
         workers = None if not running and shard in self._returned else running
-        lane = self.lanes[shard[0]][shard[1]]
-        if lane and lane[-1][0] == time:  # a state that lasted no time is neither a gap nor an overlap
+        job, number = shard
+        lane = self.lanes[job][number]
+        if lane and lane[-1].time == time:  # a state that lasted no time is neither a gap nor an overlap
             lane.pop()
-        if not lane or lane[-1][1] != workers:
-            lane.append((time, workers))
+        if not lane or lane[-1].workers != workers:
+            lane.append(LanePoint(time, workers))
 
     def json(self, hosts: Sequence[str], to_ms: Callable[[float], float]) -> list[dict[str, Any]]:
         """Return the sections that `lanes.js` draws: one per sharded job, and one for all single jobs."""

@@ -63,13 +63,18 @@ def _in_program(simulated: Callable[..., Any], real: Callable[..., Any]) -> Any:
 
 def _host_entry(process: Process, host: str) -> tuple[str, list[str], list[str]]:
     found = socket.getaddrinfo(host, None, socket.AF_INET, socket.SOCK_STREAM)
-    addresses = [str(entry[4][0]) for entry in found]
+    addresses = [str(sockaddr[0]) for *_, sockaddr in found]
     return process.network._host_table.name_of(addresses[0]), [], addresses
+
+
+def _first_address(process: Process, host: str) -> str:
+    _, _, addresses = _host_entry(process, host)
+    return addresses[0]
 
 
 _FUNCTIONS: dict[tuple[Any, str], Callable[..., Any]] = {
     (socket, "gethostname"): lambda process: process.network._host_table.name_of(process.host),
-    (socket, "gethostbyname"): lambda process, host: _host_entry(process, host)[2][0],
+    (socket, "gethostbyname"): _first_address,
     (socket, "gethostbyname_ex"): _host_entry,
     (socket, "gethostbyaddr"): _host_entry,
     # uvicorn handles signals only there, and a schedule in an async test runs in another thread.

@@ -108,7 +108,8 @@ class Socket(socket.socket):
         return self
 
     def __repr__(self) -> str:
-        return f"<simulated socket laddr={self.name}, raddr={self._peer_name}{', closed' * self.is_closed}>"
+        state = ", closed" if self.is_closed else ""
+        return f"<simulated socket laddr={self.name}, raddr={self._peer_name}{state}>"
 
     def __exit__(self, *error: object) -> None:
         self.close()
@@ -130,7 +131,8 @@ class Socket(socket.socket):
             return -1
         if threading.current_thread() is not self.process.thread:
             self._is_polled_by_thread = True
-        descriptor = Descriptor(_readable_and_idle()[not self.is_ready(to_write=False)])
+        readable, idle = _readable_and_idle()
+        descriptor = Descriptor(readable if self.is_ready(to_write=False) else idle)
         descriptor.socket = self
         return descriptor
 
@@ -471,7 +473,8 @@ def _resolve(address: Any) -> Address:
     host, port = address
     if not 0 <= port <= 0xFFFF:
         raise OverflowError("port must be 0-65535.")
-    return Address(str(socket.getaddrinfo(host or ANY, None, socket.AF_INET)[0][4][0]), port)
+    *_, sockaddr = socket.getaddrinfo(host or ANY, None, socket.AF_INET)[0]
+    return Address(str(sockaddr[0]), port)
 
 
 def _refuse_method(name: str, /, *args: Any, **kwargs: Any) -> NoReturn:

@@ -49,11 +49,12 @@ class ThreadedProgram:
     async def run(self, function: Callable[[], Any]) -> Any:
         """Run a function as the main thread. trio's cancellation acts like SIGTERM or Ctrl-C."""
         await trio.lowlevel.checkpoint()
-        tokens = current_program.set(self), process_exit.current_exit.set(self._exit)
+        program_token = current_program.set(self)
+        exit_token = process_exit.current_exit.set(self._exit)
         self.group = group = ThreadGroup(self._simulation, self._seed, self._on_error)
         group.on_return = self._report_leftovers
-        current_program.reset(tokens[0])
-        process_exit.current_exit.reset(tokens[1])
+        current_program.reset(program_token)
+        process_exit.current_exit.reset(exit_token)
         try:
             main = threading.Thread(target=self._main, args=[function], name="MainThread", daemon=False)
             self.main = VirtualThread(group, main)

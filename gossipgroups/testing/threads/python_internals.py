@@ -45,7 +45,9 @@ def check_python() -> None:
     """Raise `InvalidValue` unless threads can be simulated on this interpreter."""
     is_free_threaded = bool(sysconfig.get_config_var("Py_GIL_DISABLED"))
     if sys.implementation.name != "cpython" or sys.version_info[:2] not in VERSIONS or is_free_threaded:
-        found = "{} {}.{}".format(sys.implementation.name, *sys.version_info) + "t" * is_free_threaded
+        found = "{} {}.{}".format(sys.implementation.name, *sys.version_info)
+        if is_free_threaded:
+            found += "t"
         supported = "{}.{} to {}.{}".format(*VERSIONS[0], *VERSIONS[-1])
         raise InvalidValue(
             f"cannot simulate threads on {found}, because that depends on the interpreter's internals; run "

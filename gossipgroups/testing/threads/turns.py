@@ -298,16 +298,24 @@ class ThreadGroup:
         waiting, ready = self._waiting, self._ready
         while not (last.has_ended or self.is_killed):
             now = self.simulation.now()
-            while waiting and (waiting[0][0] <= now or waiting[0][0] != waiting[0][2].deadline):
-                _, number, thread = heappop(waiting)
+            next_deadline = inf
+            while waiting:
+                deadline, number, thread = waiting[0]
+                is_stale = deadline != thread.deadline
+                if deadline > now and not is_stale:
+                    next_deadline = deadline
+                    break
+                heappop(waiting)
                 if thread.deadline <= now:
                     # A hash has no state, so a needless wake-up cannot change the order of later turns.
                     heappush(ready, (hash((self._seed, now, number)), number, thread))
-            if not ready:
-                with trio.CancelScope(deadline=waiting[0][0] if waiting else inf) as self._sleep:
+            if ready:
+                _, _, thread = heappop(ready)
+                if thread.deadline <= now and not thread.has_ended:
+                    self.simulation.give_turn(thread)
+            else:
+                with trio.CancelScope(deadline=next_deadline) as self._sleep:
                     await trio.sleep_forever()
-            elif (thread := heappop(ready)[2]).deadline <= now and not thread.has_ended:
-                self.simulation.give_turn(thread)
 
     def unwind(self) -> None:
         """Kill the remaining threads, and wait for their end."""

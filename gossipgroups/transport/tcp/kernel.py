@@ -82,16 +82,17 @@ class Listener:
             sock.close()
             return
         close_in_child(sock)
+        source_host, *_ = source
         if len(self._accepted) >= MAX_ACCEPTED:
             [(busiest, _)] = Counter(self._accepted.values()).most_common(1)
-            if busiest == source[0]:
+            if busiest == source_host:
                 sock.close()
                 return
             self._drop(next(peer for peer, host in self._accepted.items() if host == busiest))
         with suppress(OSError):  # it may have been reset by now
             sock.setblocking(False)
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)  # reap connections from dead hosts
-        self._accepted[sock] = source[0]
+        self._accepted[sock] = source_host
         self._loop.watch(sock, EVENT_READ, partial(self._drop, sock))
 
     def _drop(self, sock: socket.socket) -> None:

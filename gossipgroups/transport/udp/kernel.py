@@ -137,7 +137,8 @@ def enable_error_queue(sock: socket.socket) -> bool:
     """Enable the socket's ICMP error queue, and return whether that succeeded."""
     if sys.platform != "linux":
         return False
-    level, option = ERROR_MESSAGES[sock.family == socket.AF_INET6]
+    ipv4, ipv6 = ERROR_MESSAGES
+    level, option = ipv6 if sock.family == socket.AF_INET6 else ipv4
     try:
         sock.setsockopt(level, option, 1)
     except OSError:
