@@ -5,7 +5,7 @@ The node then uses its first key, so that only the hosts that are behind are los
 majority. The accepted keys are always exactly the ring's, so no peer can delay a revocation.
 
 A starting node knows nothing about its seeds' keys, and a peer that was declared dead may lack the current
-one. `Contacts` therefore repeats pings to them under the other keys, and a peer that replies counts as live
+one. `KeyTrials` therefore repeats pings to them under the other keys, and a peer that replies counts as live
 for long enough to join. So does a peer that keeps contacting a node that is alone, such as a restarted seed.
 
 A process that starts with only the first key could not read a node that still delays its switch. A peer that

@@ -159,6 +159,6 @@ def _is_ping_reply(process: Process, datagram: bytes) -> bool:
         message = process.node.read(datagram)
     except BadPacket:
         return False
-    prober, contacts = process.node._prober, process.node._contacts
+    prober, pings = process.node._prober, process.node._contacts.pings
     numbers = [section.number for section in message.sections if isinstance(section, Ack | Cookie)]
-    return any(prober.pinged_address(message.sender, number) or contacts.awaits(number) for number in numbers)
+    return any(prober.pinged_address(message.sender, number) or pings.awaits(number) for number in numbers)

@@ -1,4 +1,4 @@
-"""Rate limit on pings to seeds that may not exist.
+"""Spreads pings over time: jitter, and a rate limit on pings to seeds that may not exist.
 
 Linux queues a datagram for an absent host on the local subnet until neighbour resolution (ARP or NDP) fails,
 and charges it to the socket's send buffer meanwhile. A few hundred such datagrams fill the buffer, after
@@ -9,12 +9,17 @@ from __future__ import annotations
 
 from collections import deque
 
-from gossipgroups.protocol.ids import Address
+from gossipgroups.protocol.ids import Address, Random
 
 RESOLUTION_TIMEOUT = 3.0
 """Seconds until Linux gives up on a neighbour by default: `mcast_solicit` times `retrans_time` in arp(7)."""
 MAX_SEED_PINGS = 256
 """Pings per `RESOLUTION_TIMEOUT`. This covers a /24 subnet in one round, with about half the send buffer."""
+
+
+def jittered(interval: float, random: Random) -> float:
+    """Return between 0.75 and 1.25 times `interval`."""
+    return interval * (0.75 + random.random() / 2)
 
 
 class SeedPacer:

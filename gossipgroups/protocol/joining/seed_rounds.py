@@ -1,0 +1,132 @@
+"""Schedules the rounds in which a node pings its seeds.
+
+Rounds are frequent until the node has joined. Afterwards they come at longer intervals, and stop while every
+seed is a live node. All intervals are jittered.
+"""
+
+from __future__ import annotations
+
+from math import inf
+
+from gossipgroups.config import Config
+from gossipgroups.protocol.backoff import backoff
+from gossipgroups.protocol.groups.replica import Replica
+from gossipgroups.protocol.ids import Address, Random
+from gossipgroups.protocol.joining.pacing import SeedPacer, jittered
+from gossipgroups.protocol.joining.phases import StartPhase
+from gossipgroups.protocol.joining.seed_wait import SILENT_SEED_TIMEOUT
+from gossipgroups.protocol.joining.seeds import SeedList
+from gossipgroups.protocol.swim.live import LiveSet
+
+SEED_INTERVALS_TO_BE_FOUND = 1.4
+"""The longest interval between attempts to contact a seed (1.25), plus a margin."""
+SEED_PINGERS = 32
+"""How many nodes, from the start of the live set, retry lost seeds every `lost_seed_interval`.
+
+All nodes lose the seeds together, so a longer interval for each would leave gaps without any ping. One node
+is enough, but many may be busy or cut off, run an older release, or have other seeds.
+"""
+MAX_JOIN_BACKOFF = 4
+"""Maximum backoff between join attempts, as a multiple of the initial delay."""
+
+
+def lost_seed_interval(config: Config) -> float:
+    """Return the interval between attempts to contact the seeds while none is live.
+
+    It is short, because seeds that restart together are a cluster of their own until they are found.
+    """
+    return min(MAX_JOIN_BACKOFF * config.join_retry, config.seed_interval)
+
+
+class SeedRounds:
+    """One node's schedule. Times are in seconds on the node's clock."""
+
+    def __init__(
+        self,
+        seeds: SeedList,
+        replica: Replica,
+        live: LiveSet,
+        start: StartPhase,
+        config: Config,
+        random: Random,
+    ) -> None:
+        self._seeds = seeds
+        self._replica = replica
+        self._live = live
+        self._start = start
+        self._config = config
+        self._random = random
+        self._pacer = SeedPacer()
+        self._rounds = 0
+        self._max_backoff = MAX_JOIN_BACKOFF
+        self._all_found_at: int | None = None
+        """The replica digest at which no seed needed contacting."""
+        self.due_at: float = inf
+        """When the next round is due. It is infinite only before the first."""
+
+    @property
+    def is_resting(self) -> bool:
+        """Whether the last round had no seed to ping, and no register has changed since."""
+        return self._all_found_at == self._replica.digest
+
+    @property
+    def has_lost_seeds(self) -> bool:
+        """Whether this node has started, and none of its seeds apart from itself is an unsuspected node."""
+        if self._start.is_starting:
+            return False
+        if not self._seeds.addresses:
+            return self.due_at < inf  # a seed function may return nothing in the middle of a rollout
+        others = self._seeds.others
+        return bool(others) and not any(self._seeds.is_found(seed) for seed in others)
+
+    def wake(self) -> None:
+        """Stop resting, because the seeds or this node's address have changed."""
+        self._all_found_at = None
+
+    def skip_delay(self, now: float) -> None:
+        """Make the next round due now."""
+        self.due_at = now
+
+    def bring_forward(self, now: float) -> None:
+        """Make the next round due now, unless it is already overdue."""
+        self.due_at = min(self.due_at, now)
+
+    def hurry(self, now: float) -> None:
+        """Retry now, and without backoff from now on."""
+        self._max_backoff = 1
+        self.skip_delay(now)
+
+    def begin(self, now: float, *, tries_all_keys: bool) -> list[Address]:
+        """Return the seeds to ping now, and schedule the next round."""
+        missing = self._seeds.to_contact()
+        self._all_found_at = None if missing else self._replica.digest
+        if self._start.has_joined:
+            are_all_missing = len(missing) >= len(self._seeds.addresses) > 0
+            delay = self._delay_after_join(are_all_missing=are_all_missing)
+        else:
+            delay = self._delay_during_join(tries_all_keys=tries_all_keys)
+        self.due_at = now + jittered(delay, self._random)
+        self._rounds += 1
+        return self._pace(missing, now)
+
+    def _delay_during_join(self, *, tries_all_keys: bool) -> float:
+        join_retry = self._config.join_retry
+        if tries_all_keys and self._rounds == 0:
+            # Only a retry uses the other keys. It must come before a seed concludes that it is the first.
+            return min(join_retry, SILENT_SEED_TIMEOUT / 3)
+        return backoff(self._rounds, initial=join_retry, maximum=self._max_backoff * join_retry)
+
+    def _delay_after_join(self, *, are_all_missing: bool) -> float:
+        if are_all_missing and self._is_seed_pinger():
+            return lost_seed_interval(self._config)
+        return self._config.seed_interval
+
+    def _is_seed_pinger(self) -> bool:
+        position = self._live.index(self._replica.own_id)
+        return position is None or position < SEED_PINGERS
+
+    def _pace(self, seeds: list[Address], now: float) -> list[Address]:
+        """Apply the rate limit. Seeds that this node is joining through are exempt, because they exist."""
+        exempt = set() if self._start.has_joined else self._seeds.answered
+        paced = self._pacer.select([seed for seed in seeds if seed not in exempt], now)
+        return [seed for seed in seeds if seed in exempt] + paced

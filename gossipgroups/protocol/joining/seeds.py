@@ -1,0 +1,176 @@
+"""Records what each seed address leads to: another node, a closed port, or this node itself.
+
+An *alias* is a seed address that leads to a node that advertises another, for example behind a forwarded
+port. The node that last replied there counts as that seed.
+"""
+
+from __future__ import annotations
+
+from gossipgroups.protocol.groups.replica import Replica
+from gossipgroups.protocol.ids import WILDCARD_ID, Address, NodeId
+from gossipgroups.protocol.joining.phases import StartPhase
+from gossipgroups.protocol.status import Status
+from gossipgroups.protocol.swim.live import LiveSet
+
+SEED_TRIES = 8
+"""Consecutive unanswered rounds after which a joining node considers its seeds failed.
+
+By default this takes longer than `join_timeout`, so that packet loss cannot make a coordinator open early.
+"""
+
+
+class SeedList:
+    """One node's seed addresses, and what it has learnt about them."""
+
+    def __init__(self, replica: Replica, live: LiveSet, start: StartPhase, own: Address) -> None:
+        self._replica = replica
+        self._live = live
+        self._start = start
+        self.addresses: tuple[Address, ...] = ()
+        self.own_address: Address = own
+        """The address that this node advertises."""
+        self._own_addresses = {own}
+        """Addresses that appear to loop back to this node."""
+        self._refused: set[Address] = set()
+        """Seeds whose port was closed."""
+        self.answered: set[Address] = set()
+        """Seeds that replied during the join, if only with a cookie. This node fetches the state there."""
+        self._silent_rounds = 0
+        """Rounds of seed pings since the last reply."""
+        self._replied: dict[Address, NodeId] = {}
+        """The node that last replied at each seed address."""
+        self._live_seeds: dict[Address, NodeId] = {}
+        """The live node last seen at each seed address, which saves searching the live set."""
+
+    def replace(self, addresses: tuple[Address, ...]) -> bool:
+        """Use these seeds from now on, and return whether any is new."""
+        names_no_other_node = self._own_addresses.issuperset(addresses)
+        if self._start.is_starting and names_no_other_node:
+            # A registry may briefly list nobody, or only its caller, which would look like a cold start.
+            addresses = tuple(dict.fromkeys(self.addresses + addresses))
+        has_new = not set(addresses).issubset(self.addresses)
+        self.addresses = addresses
+        self._refused &= set(addresses)
+        self._live_seeds = {}
+        self._replied = {seed: self._replied[seed] for seed in addresses if seed in self._replied}
+        return has_new
+
+    def address_changed(self, own: Address) -> None:
+        """Record this node's new address."""
+        self.own_address = own
+        self._own_addresses.add(own)
+
+    def count_round(self) -> None:
+        """Record that the seeds are being pinged again."""
+        self._silent_rounds += 1
+
+    def on_answer(self, address: Address, sender: NodeId) -> None:
+        """Record that another node has answered a ping to `address`, which need not be a seed."""
+        self._refused.discard(address)
+        if address != self.own_address:
+            self._own_addresses.discard(address)
+        if address in self.addresses:
+            self._replied[address] = sender
+            if not self._start.has_joined:
+                self.answered.add(address)
+                self._silent_rounds = 0
+
+    def on_refused(self, address: Address) -> None:
+        """Record a closed port."""
+        if address in self.addresses:
+            self._refused.add(address)
+
+    def on_own_ping(self, destination: Address, source: Address) -> bool:
+        """Handle this node's own ping, and return whether it shows that `destination` leads to this node."""
+        is_looped_back = source in self._own_addresses or _is_echo(source, destination)
+        if is_looped_back:
+            self._own_addresses.add(destination)
+        return is_looped_back
+
+    @property
+    def includes_self(self) -> bool:
+        """Whether one of the seeds is this node itself."""
+        return not self._own_addresses.isdisjoint(self.addresses)
+
+    @property
+    def others(self) -> list[Address]:
+        """The seeds that are not this node itself."""
+        return [seed for seed in self.addresses if seed not in self._own_addresses]
+
+    @property
+    def usable(self) -> list[Address]:
+        """The seeds that are neither this node itself nor a closed port."""
+        return [seed for seed in self.addresses if self._is_usable(seed)]
+
+    @property
+    def has_usable(self) -> bool:
+        """Whether any seed is `usable`."""
+        return any(self._is_usable(seed) for seed in self.addresses)
+
+    @property
+    def have_failed(self) -> bool:
+        """Whether the seeds that replied have since gone silent or closed their ports."""
+        if not self.answered:
+            return False
+        return self._silent_rounds > SEED_TRIES or self.answered <= self._refused
+
+    def to_contact(self) -> list[Address]:
+        """Return the seeds that the next round should ping.
+
+        They include an alias of a live node, because it may lead to a new node at any time. They also include
+        an address that appears to loop back, because an attacker may have reflected the ping.
+        """
+        seeds = [seed for seed in self.addresses if seed != self.own_address]
+        if not self._start.has_joined:
+            return seeds  # the reply of a live seed may have been lost
+        return [seed for seed in seeds if not self._is_live(seed)]
+
+    def is_found(self, seed: Address) -> bool:
+        """Return whether an unsuspected node has replied at `seed`, or advertises that address."""
+        replied = self._replica.nodes.get(self._replied.get(seed, WILDCARD_ID))
+        return (replied is not None and replied.status is Status.ALIVE) or self._is_live(seed)
+
+    def is_seed(self, node_id: NodeId) -> bool:
+        """Return whether a known node advertises a seed address, or has replied at one."""
+        register = self._replica.nodes.get(node_id)
+        return register is not None and (register.address in self.addresses or self.has_replied(node_id))
+
+    def has_replied(self, node_id: NodeId) -> bool:
+        """Return whether a node was the last to reply at some seed address."""
+        return node_id in self._replied.values()
+
+    def meeting_address(self, node_id: NodeId) -> Address | None:
+        """Return a seed address at which a node has replied, if this node still needs it to reach that node.
+
+        That lasts until this node has joined, and has the node's register with its advertised address.
+        """
+        if self._start.has_joined and node_id in self._replica.nodes:
+            return None
+        return next((seed for seed, replied in self._replied.items() if replied == node_id), None)
+
+    def _is_usable(self, seed: Address) -> bool:
+        return seed not in self._own_addresses and seed not in self._refused
+
+    def _is_live(self, seed: Address) -> bool:
+        """Return whether an unsuspected node has the address `seed`. A suspect may have restarted there."""
+        nodes = self._replica.nodes
+        last = nodes.get(self._live_seeds.get(seed, WILDCARD_ID))
+        if last is not None and last.status is Status.ALIVE and last.address == seed:
+            return True
+        there = (node_id for node_id in self._live.ids if nodes[node_id].address == seed)
+        found = next((node_id for node_id in there if nodes[node_id].status is Status.ALIVE), None)
+        if found is None:
+            self._live_seeds.pop(seed, None)
+            return False
+        self._live_seeds[seed] = found
+        return True
+
+
+def _is_echo(source: Address, destination: Address) -> bool:
+    """Return whether a socket that sends to itself at `destination` sees this source.
+
+    Linux sends to every loopback address from 127.0.0.1, and Debian gives a host's own name 127.0.1.1.
+    """
+    return source == destination or (
+        source == ("127.0.0.1", destination.port) and destination.host.startswith("127.")
+    )
