@@ -1,8 +1,14 @@
 """Chooses the key to encrypt with, so that a rotation step that reaches hosts late cuts none of them off.
 
-A node uses the first key of its ring that all live peers accept. If there is none, some host must be cut off.
-The node then uses its first key, so that only the hosts that are behind are lost, unless they are the
-majority. The accepted keys are always exactly the ring's, so no peer can delay a revocation.
+`KeyChoice._select` takes the first of these cases that applies. All live peers accept a *shared* key.
+
+1. A shared key that a peer needs in order to join or to leave.
+2. The ring's first shared key. `plain` counts only if it is in use, or is the ring's first key.
+3. No key qualifies, so some host must be cut off. If most live nodes lack the ring's first key, the node
+   keeps its current key, as long as the ring has it.
+4. The ring's first key, so that only the hosts that are behind are lost.
+
+The accepted keys are always exactly the ring's, so no peer can delay a revocation.
 
 A starting node knows nothing about its seeds' keys, and a peer that was declared dead may lack the current
 one. `KeyTrials` therefore repeats pings to them under the other keys, and a peer that replies counts as live
@@ -14,6 +20,8 @@ accept the key would be a majority. Once the peer has joined, its register shows
 """
 
 from __future__ import annotations
+
+from typing import NamedTuple
 
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.keys import PLAIN, KeyRing, unpack_key_ids
@@ -27,6 +35,13 @@ STRANGER_SECONDS = 6.0
 MAX_STRANGERS = 64
 
 
+class _NeededKey(NamedTuple):
+    """The key of a peer that counts although it is not live, and until when it counts."""
+
+    key_id: str
+    until: float
+
+
 class KeyChoice:
     """One node's choice. Times are in seconds on the node's clock."""
 
@@ -37,11 +52,12 @@ class KeyChoice:
         self.waits_for: tuple[str, ...] = ()
         """The names of the live nodes whose lack of the first key keeps it from being used."""
         self.is_outdated = False
-        self._contacted: dict[NodeId, tuple[str, float]] = {}
-        """The key of each peer that counts although it is not live, and until when."""
+        """Whether the node must call `choose` at the end of the turn."""
+        self._needed: dict[NodeId, _NeededKey] = {}
         self._strangers: dict[NodeId, float] = {}
         """When each was first heard."""
         self._current = ""
+        """The id of the key that was last chosen."""
         self._first_key_lead = 0
         """How many more live nodes accept the first key than lack it."""
         self.first_key_users: dict[NodeId, None] = {}
@@ -61,19 +77,17 @@ class KeyChoice:
         """Note a merged register."""
         if old is not None and old.name in self.waits_for and not new.status.live:
             # It must be able to read the confirmation of its leave, and may be restarting.
-            self._contacted[old.node_id] = self._current, now + CONTACT_SECONDS
-        if self.preferred is not None and len(self.preferred.keys) > 1:
-            self.is_outdated |= old is None or (old.key_ids, old.status.live) != (
-                new.key_ids,
-                new.status.live,
-            )
+            self._needed[old.node_id] = _NeededKey(self._current, now + CONTACT_SECONDS)
+        has_choice = self.preferred is not None and len(self.preferred.keys) > 1
+        if has_choice and _may_change_shared_keys(old, new):
+            self.is_outdated = True
 
     def on_reply(self, sender: NodeId, key_id: str, now: float, *, is_starting: bool) -> None:
         """Note the key of a reply to a ping that was sent under every key."""
         # A new process with outdated keys must not undo a switch, and anyone can forge plaintext.
         is_returning = sender in self._state.replica.nodes and key_id != PLAIN.id
         if self.preferred is not None and (is_starting or is_returning):
-            self._contacted[sender] = key_id, now + CONTACT_SECONDS
+            self._needed[sender] = _NeededKey(key_id, now + CONTACT_SECONDS)
             self.is_outdated = True
 
     def on_datagram(self, sender: NodeId, key_id: str) -> None:
@@ -97,38 +111,41 @@ class KeyChoice:
             self._strangers.clear()
         is_running = now - self._strangers.setdefault(sender, now) >= STRANGER_SECONDS
         if is_running and key_id not in (PLAIN.id, self._current):
-            self._contacted[sender], self.is_outdated = (key_id, now + CONTACT_SECONDS), True
+            self._needed[sender] = _NeededKey(key_id, now + CONTACT_SECONDS)
+            self.is_outdated = True
 
     def choose(self, ring: KeyRing, current: str, now: float) -> KeyRing:
         """Return `ring`, with the key to use first. `current` is the key that is in use."""
+        self._expire_needed_keys(now)
+        self.is_outdated = bool(self._needed)  # choose again in every turn until they have expired
+        peers = self._live_peers()
+        lacking = _names_without_keys(ring, peers)
+        shared = [key_id for key_id in ring.ids if not lacking[key_id]]
+        first = ring.ids[0]
+        accepting = 1 + len(peers) - len(lacking[first])
+        self._first_key_lead = accepting - len(lacking[first])
+        self._current = self._select(ring, shared, current)
+        self.waits_for = () if self._current == first else tuple(sorted(lacking[first]))
+        return ring.use(self._current)
+
+    def _expire_needed_keys(self, now: float) -> None:
+        """Drop the peers whose time is over, and those that are live, whose registers show their keys."""
+        self._needed = {
+            node_id: needed
+            for node_id, needed in self._needed.items()
+            if now < needed.until and node_id not in self._state.live
+        }
+
+    def _live_peers(self) -> list[NodeRegister]:
         state = self._state
-        self._contacted = {
-            node_id: reply
-            for node_id, reply in self._contacted.items()
-            if now < reply[1] and node_id not in state.live
-        }
-        self.is_outdated = bool(self._contacted)
-        peers = [state.replica.nodes[node_id] for node_id in state.live.ids if node_id != state.me]
-        accepted = {
-            packed: unpack_key_ids(packed) or (PLAIN.id,) for packed in {peer.key_ids for peer in peers}
-        }
-        advertised = dict(zip(ring.ids, unpack_key_ids(ring.packed_ids), strict=True))  # 0000 reads as plain
-        shared = [
-            key_id for key_id in ring.ids if all(advertised[key_id] in ids for ids in accepted.values())
-        ]
-        lacking = [peer.name for peer in peers if advertised[ring.ids[0]] not in accepted[peer.key_ids]]
-        accepting = 1 + len(peers) - len(lacking)
-        self._first_key_lead = accepting - len(lacking)
-        chosen = self._current = self._select(ring, shared, current)
-        self.waits_for = () if chosen == ring.ids[0] else tuple(sorted(lacking))
-        return ring.use(chosen)
+        return [state.replica.nodes[node_id] for node_id in state.live.ids if node_id != state.me]
 
     def _select(self, ring: KeyRing, shared: list[str], current: str) -> str:
         """Return the id of the key to use. `shared` are those that all live peers accept, in order."""
         first = ring.ids[0]
-        replied_with = {key_id for key_id, _ in self._contacted.values()}
+        needed = {key.key_id for key in self._needed.values()}
         for key_id in shared:
-            if key_id in replied_with:
+            if key_id in needed:
                 return key_id  # a peer that is about to join may have no other
         for key_id in shared:
             # While `plain` is accepted, anyone can register a peer without keys to end encryption.
@@ -138,3 +155,23 @@ class KeyChoice:
             return current  # a host that has removed it is ahead of most, and is lost alone
         # Keeping the current key would cut off each host that completes the rotation, one after another.
         return first
+
+
+def _names_without_keys(ring: KeyRing, peers: list[NodeRegister]) -> dict[str, list[str]]:
+    """Return the names of the peers that do not accept each of the ring's keys."""
+    names_by_ring: dict[bytes, list[str]] = {}
+    for peer in peers:
+        names_by_ring.setdefault(peer.key_ids, []).append(peer.name)
+    # Compare the ids as registers advertise them, because a key with the id 0000 reads as `plain` there.
+    advertised = dict(zip(ring.ids, unpack_key_ids(ring.packed_ids), strict=True))
+    lacking: dict[str, list[str]] = {key_id: [] for key_id in ring.ids}
+    for packed, names in names_by_ring.items():
+        accepted = unpack_key_ids(packed) or (PLAIN.id,)
+        for key_id, advertised_id in advertised.items():
+            if advertised_id not in accepted:
+                lacking[key_id] += names
+    return lacking
+
+
+def _may_change_shared_keys(old: NodeRegister | None, new: NodeRegister) -> bool:
+    return old is None or old.key_ids != new.key_ids or old.status.live != new.status.live
