@@ -23,6 +23,7 @@ through the seed's alias, and between the advertised addresses. Both sides toler
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Protocol
 
 from gossipgroups.errors import BadPacket
@@ -92,6 +93,23 @@ class _Sender(Window):
     def is_starting_at(self, source: Address, now: float) -> bool:
         """Return whether a start has recently used this source address."""
         return source == self.start_address and now < self.start_ends
+
+
+@dataclass(slots=True)
+class _Arrival:
+    """A datagram for this node whose sender has no register, or does not advertise the source address."""
+
+    message: Message
+    source: Address
+    size: int
+    sender: _Sender | None
+    """`None` if the sender is new."""
+    registered: Address | None
+    """The address in the sender's stored register, if there is one."""
+    new_address: Address | None
+    """The address to which the sender claims to have moved, if any."""
+    validated: Peer | None
+    """The sender at the address that an echoed cookie in this datagram validates, if any."""
 
 
 class DatagramFilter:
@@ -167,31 +185,11 @@ class DatagramFilter:
         if sender is None and validated is None and self._needs_proof(message):
             self._demand_proof(message, source, size, now)
             raise BadPacket(UNPROVED)
-        is_original = self._is_original(sender, message, source, registered, validated)
-        may_be_alias = source != registered and new_address is None
-        is_start = may_be_alias and self._belongs_to_start(message, sender, source, validated, now)
-        follows_start = may_be_alias and self._follows_start(message, sender, source, now)
-        is_tolerated = not is_original and (is_start or follows_start)
-        if not (is_original or is_tolerated or self._has_moved(message, new_address, validated, size, now)):
-            if registered is None:
-                self._send_cookie(Peer(message.sender, source), message, size, now)
-            elif self._is_greeting(message, source, validated):
-                # The sender pinged an alias before it knew this node, and gossip has overtaken its greeting.
-                # A clone's greeting would look the same, but its other datagrams reveal it.
-                self._reply_to_possible_clone(message, registered, validated=None, now=now)
-                raise BadPacket(UNPROVED)
-            elif new_address is None:
-                self._reply_to_possible_clone(message, registered, validated, now)
-            raise BadPacket(ELSEWHERE)
-
-        sender = self.record_number(message)
-        if is_start:
-            sender.start_address, sender.start_ends = source, now + START_LINGER
-        if registered is None:
-            if sender.first_address is None or validated is not None:
-                sender.first_address = source
-        elif source not in (registered, new_address) and not is_tolerated:
-            sender.other_address = source
+        if source == registered:
+            self.record_number(message)
+        else:
+            arrival = _Arrival(message, source, size, sender, registered, new_address, validated)
+            self._accept_other_source(arrival, now)
         if validated is not None:
             self.set_validated(validated)
 
@@ -262,63 +260,104 @@ class DatagramFilter:
                             return peer
         return None
 
-    def _is_original(
-        self,
-        sender: _Sender | None,
-        message: Message,
-        source: Address,
-        registered: Address | None,
-        validated: Peer | None,
-    ) -> bool:
+    def _accept_other_source(self, arrival: _Arrival, now: float) -> None:
+        """Accept a datagram and remember its source, or raise `BadPacket` if it may be a clone's."""
+        is_start = self._belongs_to_start(arrival, now)
+        is_genuine = self._is_original(arrival) or self._has_moved(arrival, now)
+        if not (is_genuine or is_start or self._follows_start(arrival, now)):
+            raise BadPacket(self._turn_away(arrival, now))
+        sender, source = self.record_number(arrival.message), arrival.source
+        if is_start:
+            sender.start_address, sender.start_ends = source, now + START_LINGER
+        if arrival.registered is None:
+            if sender.first_address is None or arrival.validated is not None:
+                sender.first_address = source
+        elif is_genuine and source != arrival.new_address:  # a start's source is tolerated only briefly
+            sender.other_address = source
+
+    def _is_original(self, arrival: _Arrival) -> bool:
         """Return whether a datagram comes from the original node rather than a clone."""
-        if registered is None:
+        message, sender, validated = arrival.message, arrival.sender, arrival.validated
+        if arrival.registered is None:
             # The advertised address is still unknown, so trust the first source and any that replies to a
             # ping: a seed behind a port forwarder may reply from its own address, and sends its ack last.
-            first = None if sender is None else sender.first_address
-            if first in (None, source) or validated is not None or self._answers.is_answer(message):
+            is_first_source = sender is None or sender.first_address in (None, arrival.source)
+            if is_first_source or validated is not None or self._answers.is_answer(message):
                 return True
             return self._answers.is_meeting(message.sender)
-        if source == registered or (sender is not None and source == sender.other_address):
+        if sender is not None and arrival.source == sender.other_address:
             return True
-        if validated is not None and validated.address == registered:
+        # Only the original receives the cookies and pings that are sent to the advertised address.
+        if validated is not None and validated.address == arrival.registered:
             return True
-        return self._answers.pinged_at(message) == registered
+        return self._answers.pinged_at(message) == arrival.registered
 
-    def _belongs_to_start(
-        self, message: Message, sender: _Sender | None, source: Address, validated: Peer | None, now: float
-    ) -> bool:
+    def _has_moved(self, arrival: _Arrival, now: float) -> bool:
+        """Return whether the sender is reachable at its claimed new address and has left the old one."""
+        if arrival.new_address is None:
+            return False
+        peer = Peer(arrival.message.sender, arrival.new_address)
+        if arrival.validated != peer:
+            self._send_cookie(peer, arrival.message, arrival.size, now)
+            return False
+        return self._moves.has_moved_away(self._replica.nodes[peer.node_id].peer, now)
+
+    def _belongs_to_start(self, arrival: _Arrival, now: float) -> bool:
         """Return whether a datagram comes from a seed that this node meets, or from a node that joins it.
 
         A node that requests the state with a valid cookie has only just drawn its id, so it has no clone.
         """
+        message, sender, source = arrival.message, arrival.sender, arrival.source
+        if arrival.new_address is not None:
+            return False  # a move needs its own proof
         if self._answers.answers_seed_ping(message):
             return True
         is_known_source = sender is not None and source == sender.start_address
         if is_known_source and self._answers.is_meeting(message.sender):
             return True
-        is_proved = validated is not None or (sender is not None and sender.is_starting_at(source, now))
+        is_proved = arrival.validated is not None or (
+            sender is not None and sender.is_starting_at(source, now)
+        )
         return is_proved and _requests_state(message)
 
-    def _follows_start(self, message: Message, sender: _Sender | None, source: Address, now: float) -> bool:
+    def _follows_start(self, arrival: _Arrival, now: float) -> bool:
         """Return whether a datagram is a late part of a start that has recently used a second path.
 
         Other traffic must be dropped, or a node that advertises a wrong address would join groups and flap.
         """
+        message, sender = arrival.message, arrival.sender
+        if arrival.new_address is not None:
+            return False
         if sender is None or now >= sender.start_ends:
             return False
-        if message.sender not in self._replica.nodes:
+        if arrival.registered is None:
             return True  # gossip on the direct path may overtake the request that carries its register
-        if source != sender.start_address:
+        if arrival.source != sender.start_address:
             return False
         is_repair = any(isinstance(section, Buckets | Hashes | Repair | Want) for section in message.sections)
         return is_repair or self._answers.is_answer(message)
 
-    def _is_greeting(self, message: Message, source: Address, validated: Peer | None) -> bool:
+    def _turn_away(self, arrival: _Arrival, now: float) -> str:
+        """Give the sender of a rejected datagram the means to prove itself, and return the drop reason."""
+        message = arrival.message
+        if arrival.registered is None:
+            self._send_cookie(Peer(message.sender, arrival.source), message, arrival.size, now)
+            return ELSEWHERE
+        if self._is_greeting(arrival):
+            # The sender pinged an alias before it knew this node, and gossip has overtaken its greeting.
+            # A clone's greeting would look the same, but its other datagrams reveal it.
+            self._reply_to_possible_clone(message, arrival.registered, validated=None, now=now)
+            return UNPROVED
+        if arrival.new_address is None:  # otherwise `_has_moved` has begun its checks
+            self._reply_to_possible_clone(message, arrival.registered, arrival.validated, now)
+        return ELSEWHERE
+
+    def _is_greeting(self, arrival: _Arrival) -> bool:
         """Return whether a registered sender introduces itself with a cookie and its stored register."""
-        if validated is None or validated.address != source:
+        if arrival.validated is None or arrival.validated.address != arrival.source:
             return False
-        stored = self._replica.nodes[message.sender].packed
-        rumours = (section for section in message.sections if isinstance(section, Rumours))
+        stored = self._replica.nodes[arrival.message.sender].packed
+        rumours = (section for section in arrival.message.sections if isinstance(section, Rumours))
         return any(stored in section.registers for section in rumours)
 
     def _reply_to_possible_clone(
@@ -361,18 +400,6 @@ class DatagramFilter:
         cookie = pack_section(Cookie(ping_number, self._cookies.make(peer, now)))
         if self._outbox.size_of(cookie) <= size and self._rate_limit.spend(1, now):
             self._outbox.add(peer, cookie)
-
-    def _has_moved(
-        self, message: Message, new_address: Address | None, validated: Peer | None, size: int, now: float
-    ) -> bool:
-        """Return whether the sender is reachable at its claimed new address and has left the old one."""
-        if new_address is None:
-            return False
-        peer = Peer(message.sender, new_address)
-        if validated != peer:
-            self._send_cookie(peer, message, size, now)
-            return False
-        return self._moves.has_moved_away(self._replica.nodes[message.sender].peer, now)
 
     def _return_cookie(self, message: Message, registered: Address | None, now: float) -> bool:
         """Echo the cookie in a rejected datagram if allowed, and return whether there was one.

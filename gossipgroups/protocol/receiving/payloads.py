@@ -6,14 +6,22 @@ Recent results are cached across all nodes in the process, so callers must not m
 from __future__ import annotations
 
 from functools import lru_cache
+from typing import NamedTuple
 
 from gossipgroups.errors import BadPacket
 from gossipgroups.protocol.registers import Register, decode_register
 from gossipgroups.protocol.wire.codec import unpack_payload
 from gossipgroups.protocol.wire.messages import Repair, Rumours, Section
 
-ReceivedRegister = tuple[Register, float, bool]
-"""A register, its age (`Hearsay.age`), and whether it arrived in a `Repair`."""
+
+class ReceivedRegister(NamedTuple):
+    """A register, and how it arrived."""
+
+    register: Register
+    age: float
+    """See `Hearsay.age`."""
+    repaired: bool
+    """Whether it arrived in a `Repair`."""
 
 
 @lru_cache(maxsize=64)
@@ -24,11 +32,15 @@ def decode_payload(payload_untrusted: bytes) -> tuple[list[Section], list[Receiv
     for section in sections:
         if isinstance(section, Rumours):
             registers = map(decode_register, section.registers)
-            received += [(register, 0.0, False) for register in registers if register is not None]
+            received += [
+                ReceivedRegister(register, 0.0, False) for register in registers if register is not None
+            ]
         elif isinstance(section, Repair):
             ages = section.ages or [0] * len(section.registers)
             if len(ages) != len(section.registers):
                 raise BadPacket("ages")
             aged = zip(map(decode_register, section.registers), ages, strict=True)
-            received += [(register, float(age), True) for register, age in aged if register is not None]
+            received += [
+                ReceivedRegister(register, float(age), True) for register, age in aged if register is not None
+            ]
     return sections, received
