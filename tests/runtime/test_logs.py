@@ -51,10 +51,20 @@ def test_fields_are_documented_and_not_reserved() -> None:
     assert not used & STANDARD
 
 
+def message_source(location: str, call: ast.Call) -> str:
+    """Return the source of a logging call, and of the function of its module that chooses the message."""
+    sources = [ast.unparse(call)]
+    if call.args and isinstance(call.args[0], ast.Call):
+        chooser = ast.unparse(call.args[0].func)
+        module = ast.parse((ROOT / location.partition(":")[0]).read_text("utf-8"))
+        sources += [ast.unparse(node) for node in module.body if getattr(node, "name", None) == chooser]
+    return "\n".join(sources)
+
+
 def test_every_placeholder_has_a_field() -> None:
     for location, call in calls():
         given = {keyword.arg for keyword in call.keywords}
-        named = set(re.findall(r"%\((\w+)\)", ast.unparse(call)))
+        named = set(re.findall(r"%\((\w+)\)", message_source(location, call)))
         assert named <= given, location
     for event, (_, text) in LINES.items():
         assert set(re.findall(r"%\((\w+)\)", text)) <= {field.name for field in fields(event)} | {"node"}
