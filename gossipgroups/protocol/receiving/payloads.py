@@ -5,8 +5,8 @@ Recent results are cached across all nodes in the process, so callers must not m
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from functools import lru_cache
-from typing import NamedTuple
 
 from gossipgroups.errors import BadPacket
 from gossipgroups.protocol.registers import Register, decode_register
@@ -14,7 +14,8 @@ from gossipgroups.protocol.wire.codec import unpack_payload
 from gossipgroups.protocol.wire.messages import Repair, Rumours, Section
 
 
-class ReceivedRegister(NamedTuple):
+@dataclass(slots=True)
+class ReceivedRegister:
     """A register, and how it arrived."""
 
     register: Register
