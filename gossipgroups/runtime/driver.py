@@ -25,6 +25,7 @@ from gossipgroups.runtime.application_lease import Lease
 from gossipgroups.runtime.ask.messages import AskCall, MessageTable, Reply
 from gossipgroups.runtime.ask.routing import OwnerCall
 from gossipgroups.runtime.calls import (
+    Call,
     ChangeKeys,
     Drain,
     GetSightings,
@@ -167,30 +168,7 @@ class NodeDriver:
             self._turns.request(trio.current_time())  # the next turn schedules the remaining calls
         for call in calls:
             try:
-                match call:
-                    case Operation():
-                        self._submit(call)
-                    case Query():
-                        self._publisher.read(self._node, call)
-                    case FollowGroup():
-                        self._publisher.follow(self._node, call)
-                    case GetSightings():
-                        call.result.set_result(self._node.sightings(trio.current_time()))
-                    case ChangeKeys():
-                        self._change_keys(call)
-                    case RenewLease():
-                        self._renew_lease()
-                    case Drain():
-                        self._start_drain(call)
-                    case JobCall():
-                        self._execute_job_call(call)
-                    case AskCall() | OwnerCall() | Reply():
-                        if self._publisher.tracer is not None and not isinstance(call, Reply):
-                            self._publisher.tracer.asked(call)
-                        self._message_table().execute(call, trio.current_time())
-                        self._turns.request(trio.current_time())
-                    case Stop():
-                        self._stop()
+                self._execute(call)
             except Exception as error:
                 # An internal error must terminate only this coordinator, not the shared loop.
                 # The call fails once it has stopped, so that the caller can start it again.
@@ -198,6 +176,29 @@ class NodeDriver:
                     partial(call.fail, crash_error(self._settings.name, error))
                 )
                 self._turns.end(error)
+
+    def _execute(self, call: Call) -> None:
+        match call:
+            case Operation():
+                self._submit(call)
+            case Query():
+                self._publisher.read(self._node, call)
+            case FollowGroup():
+                self._publisher.follow(self._node, call)
+            case GetSightings():
+                call.result.set_result(self._node.sightings(trio.current_time()))
+            case ChangeKeys():
+                self._change_keys(call)
+            case RenewLease():
+                self._renew_lease()
+            case Drain():
+                self._start_drain(call)
+            case JobCall():
+                self._execute_job_call(call)
+            case AskCall() | OwnerCall() | Reply():
+                self._execute_message_call(call)
+            case Stop():
+                self._stop()
 
     def _submit(self, operation: Operation) -> None:
         if self._is_stopping:
@@ -223,6 +224,12 @@ class NodeDriver:
             call.fail(CoordinatorClosed("cannot run the job: the coordinator has stopped"))
         else:
             self._jobs.execute(call, trio.current_time())
+        self._turns.request(trio.current_time())
+
+    def _execute_message_call(self, call: AskCall | OwnerCall | Reply) -> None:
+        if self._publisher.tracer is not None and not isinstance(call, Reply):
+            self._publisher.tracer.asked(call)
+        self._message_table().execute(call, trio.current_time())
         self._turns.request(trio.current_time())
 
     def _start_drain(self, drain: Drain) -> None:
@@ -323,9 +330,41 @@ class NodeDriver:
         self._calls_taken = 0
         if self._is_frozen:
             return self._stop_by
-        node, datagrams = self._node, self.datagrams
-        now = trio.current_time()
+        node, now = self._node, trio.current_time()
         node.note_wall_time(self._wall_time(), now)
+
+        # Read before the timers run, so that no probe times out while its ack is waiting in the socket.
+        self._read_sockets(now)
+        node.tick(now, self._turns.lag)
+        self._key_wait.check(now)
+        if self._address_finder is not None and not self._is_stopping:
+            self._check_own_address(self._address_finder, now)
+
+        # Our datagrams may acknowledge a change, so it must be visible to the application first.
+        self._publisher.update_snapshot(node)
+        self._write_sockets(now)
+        self._log_problems(now)
+        has_released_operations = self._publisher.publish(node)
+        if has_released_operations:
+            self._turns.request(now)  # to send their datagrams
+        self._handle.on_turn(now - node.stats.stalled_seconds)
+
+        messages_due = end_at = jobs_due = check_due = inf
+        if self._messages is not None or node.messenger.answerer.incoming:
+            messages_due = self._message_table().step(now)
+        if self.turn_ended:  # has waiters only during startup, and even an empty wakeup has a cost
+            self.turn_ended.unpark_all()
+        if self._is_stopping:
+            end_at = self._step_stop()
+        elif self._jobs or self._drain:
+            jobs_due = self._step_jobs()
+        if self.loop_watchdog is not None:
+            check_due = self.loop_watchdog.step(now)
+        return min(node.next_deadline(self._turns.slack), end_at, jobs_due, messages_due, check_due)
+
+    def _read_sockets(self, now: float) -> None:
+        """Give the node the received datagrams, ICMP errors and TCP events."""
+        datagrams = self.datagrams
         for _ in range(MAX_BATCHES_PER_TURN):
             batch = datagrams.receive()
             for datagram, source in batch:
@@ -333,37 +372,21 @@ class NodeDriver:
             if len(batch) < MAX_BATCH:
                 break
         for address, quoted in datagrams.refused():
-            node.refused(address, quoted, now)
+            self._node.refused(address, quoted, now)
         if self._connections is not None:
             self._read_connections(self._connections, now)
-        node.tick(now, self._turns.lag)
-        self._key_wait.check(now)
-        if self._address_finder is not None and not self._is_stopping:
-            self._check_own_address(self._address_finder, now)
-        # Our datagrams may acknowledge a change, so it must be visible to the application first.
-        self._publisher.update_snapshot(node)
+
+    def _write_sockets(self, now: float) -> None:
+        """Send the node's datagrams, and open or close TCP connections as it wants."""
+        node = self._node
         for datagram, address in node.datagrams(now):
-            if not datagrams.send(datagram, address):
+            if not self.datagrams.send(datagram, address):
                 node.stats.unsent += 1
         if self._connections is not None:
             try:
                 self._connections.maintain(node.connections)
             except Exception as error:
                 node.tcp.disable(error)
-        self._log_problems(now)
-        if self._publisher.publish(node):
-            self._turns.request(now)  # to send their datagrams
-        self._handle.on_turn(now - node.stats.stalled_seconds)
-        has_messages = self._messages is not None or node.messenger.answerer.incoming
-        messages_due = self._message_table().step(now) if has_messages else inf
-        if self.turn_ended:  # has waiters only during startup, and even an empty wakeup has a cost
-            self.turn_ended.unpark_all()
-        end_at = self._end_time() if self._is_stopping else inf
-        if self._is_stopping and (datagrams.crashed or trio.current_time() >= end_at):
-            self._turns.end()
-        jobs_due = self._step_jobs() if (self._jobs or self._drain) and not self._is_stopping else inf
-        check_due = inf if self.loop_watchdog is None else self.loop_watchdog.step(now)
-        return min(node.next_deadline(self._turns.slack), end_at, jobs_due, messages_due, check_due)
 
     def _log_problems(self, now: float) -> None:
         stats = self._node.stats
@@ -371,6 +394,13 @@ class NodeDriver:
         self._late_log.report(stats.convergence, now)
         if stats.over_limit:
             self._limit_log.report(self._node.state.replica, now)
+
+    def _step_stop(self) -> float:
+        """End the turns of a node that is leaving, if it is time to. Returns that time."""
+        end_at = self._end_time()
+        if self.datagrams.crashed or trio.current_time() >= end_at:
+            self._turns.end()
+        return end_at
 
     def _end_time(self) -> float:
         """Return when a node that is leaving may close its socket."""

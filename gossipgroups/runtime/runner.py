@@ -18,6 +18,7 @@ from gossipgroups.error_boundary import ErrorBoundary, tcp_boundary
 from gossipgroups.errors import InvalidValue, SeedsUnreachable, first_exception
 from gossipgroups.logs import logger, report_error
 from gossipgroups.protocol.backoff import backoff
+from gossipgroups.protocol.ids import Address, NodeId
 from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.wire.seal import make_seal
 from gossipgroups.reactor import log_queue
@@ -123,7 +124,8 @@ class NodeRunner:
         handle, settings, resolved = self._handle, self._settings, trio.Event()
         nursery.start_soon(release_start, handle, self._seeds, resolved, opened)
         for endpoint in filter(None, (settings.bind, settings.advertise)):
-            if not numeric_host(host := parse_endpoint(endpoint, default_port=0)[0]):
+            host, _ = parse_endpoint(endpoint, default_port=0)
+            if not numeric_host(host):
                 self._own_names[host] = await wait_for_name(settings, host, self._network.look_up)
         resolved.set()
         self._join_by = trio.current_time() + settings.join_timeout
@@ -161,15 +163,15 @@ class NodeRunner:
     async def _open(self, cleanup: AsyncExitStack) -> NodeDriver:
         """Bind the socket, create the node and give it the initial seeds."""
         settings, network, seeds = self._settings, self._network, self._seeds
-        bind = (await resolve(settings.bind, self._look_up))[:1]
-        if not bind:
+        bind = next(iter(await resolve(settings.bind, self._look_up)), None)
+        if bind is None:
             raise InvalidValue(
                 f"cannot resolve bind address {settings.bind!r}; specify an address of this machine"
             )
-        known = await first_addresses(settings, seeds, bind[0], self._join_by)
+        known = await first_addresses(settings, seeds, bind, self._join_by)
         if settings.waits_for_seeds:  # the lookup may have taken days
             self._join_by = trio.current_time() + settings.join_timeout
-        datagrams = await network.bind(wildcard_for(bind[0], known))
+        datagrams = await network.bind(wildcard_for(bind, known))
         cleanup.callback(datagrams.close)
         bound = datagrams.address
         connections = None
@@ -195,7 +197,22 @@ class NodeRunner:
         node.tcp.on_error = self._tcp_errors.report
         self._handle.stats = node.stats
         self._handle.node_id = node.node_id
-        if self._keys is None and network.open_to_strangers and not ip_address(bound.host).is_loopback:
+        self._warn_of_bind_address(bound)
+        if seeds.is_directory:
+            known = await self._announce_and_list(address, node.node_id, known)
+        node.expect_seeds(isinstance(seeds, NamedSeeds) and bool(seeds.pending))
+        if settings.waits_for_seeds:
+            node.require_seed()
+        node.seek(known, now)
+        finder = network.address_finder(datagrams, address) if settings.advertise is None else None
+        wall_time = partial(network.wall_time, datagrams)
+        return NodeDriver(self._handle, node, datagrams, connections, finder, self._publisher, wall_time)
+
+    def _warn_of_bind_address(self, bound: Address) -> None:
+        """Warn if strangers can use the socket, or if peers cannot."""
+        settings = self._settings
+        is_unprotected = self._keys is None and self._network.open_to_strangers
+        if is_unprotected and not ip_address(bound.host).is_loopback:
             logger.warning(
                 "coordinator %(coordinator)r is bound to %(bound)s without keys: anyone who can reach the "
                 "port can join and forge messages. Set keys, or restrict the port to a trusted network"
@@ -211,25 +228,23 @@ class NodeRunner:
                 address=settings.bind,
                 bound=bound,
             )
-        if seeds.is_directory:
-            # Announce before listing, so that if two nodes start together, at least one finds the other.
-            with trio.move_on_at(self._join_by) as scope, self._discovery_errors:
-                await seeds.announce(address, node.node_id)
-                known = await seeds.addresses()
-            if scope.cancelled_caught:
-                logger.warning(
-                    "coordinator %(coordinator)r is starting alone: the per-user directory or mDNS did not "
-                    "respond within %(seconds)g s; retrying. If this persists, configure seeds",
-                    coordinator=settings.name,
-                    seconds=settings.join_timeout,
-                )
-        node.expect_seeds(isinstance(seeds, NamedSeeds) and bool(seeds.pending))
-        if settings.waits_for_seeds:
-            node.require_seed()
-        node.seek(known, now)
-        finder = network.address_finder(datagrams, address) if settings.advertise is None else None
-        wall_time = partial(network.wall_time, datagrams)
-        return NodeDriver(self._handle, node, datagrams, connections, finder, self._publisher, wall_time)
+
+    async def _announce_and_list(
+        self, address: Address, node_id: NodeId, known: tuple[Address, ...]
+    ) -> tuple[Address, ...]:
+        """Add this node to the directory of seeds. Return its addresses, or those `known` if it fails."""
+        # Announce before listing, so that if two nodes start together, at least one finds the other.
+        with trio.move_on_at(self._join_by) as scope, self._discovery_errors:
+            await self._seeds.announce(address, node_id)
+            known = await self._seeds.addresses()
+        if scope.cancelled_caught:
+            logger.warning(
+                "coordinator %(coordinator)r is starting alone: the per-user directory or mDNS did not "
+                "respond within %(seconds)g s; retrying. If this persists, configure seeds",
+                coordinator=self._settings.name,
+                seconds=self._settings.join_timeout,
+            )
+        return known
 
     async def _look_up(self, name: str) -> Sequence[str]:
         """Resolve a host name, returning no addresses if the startup deadline passes."""
