@@ -87,13 +87,11 @@ class DropLog:
         if reason not in DROP_ADVICE:
             return
         sender = self._sender(datagram_untrusted) if reason in (ELSEWHERE, REPLAYED) else None
-        is_from_sender = reason == REPLAYED and sender is not None and sender.address == source
-        if reason == REPLAYED and (sender is None or (is_from_sender and sender.status.live)):
-            return  # probably duplicated by the network
-        if (reason == ELSEWHERE or is_from_sender) and not self._is_persistent(source, now):
+        if not self._shows_problem(reason, sender, source, now):
             return
         count = self._stats.refused[reason]
-        if self._is_new(reason, source.host, now) or count == 10 ** (len(str(count)) - 1):
+        is_power_of_ten = count == 10 ** (len(str(count)) - 1)
+        if self._is_new(reason, source.host, now) or is_power_of_ten:
             key = quoted_key_id(datagram_untrusted) if reason == "unknown key" else None
             detail = "" if sender is None else ", claiming to be node %(node)r (%(node_id)s)"
             logger.warning(
@@ -107,6 +105,20 @@ class DropLog:
                 reason=reason,
                 key=key,
             )
+
+    def _shows_problem(self, reason: str, sender: NodeRegister | None, source: Address, now: float) -> bool:
+        """Return whether a drop is more than a healthy cluster causes now and then."""
+        if reason == ELSEWHERE:
+            return self._is_persistent(source, now)
+        if reason != REPLAYED:
+            return True
+        if sender is None:
+            return False  # probably duplicated by the network
+        if sender.address != source:
+            return True  # a duplicate would have come from the sender's own address
+        if sender.status.live:
+            return False  # probably duplicated too
+        return self._is_persistent(source, now)
 
     def _sender(self, datagram_untrusted: bytes) -> NodeRegister | None:
         header = quoted_header(datagram_untrusted)

@@ -69,14 +69,17 @@ class Envelope(NamedTuple):
     def pack(self, group: str) -> bytes:
         """Encode it. The origin is left out if it does not fit. Raises `LimitExceeded`."""
         limit = MAX_MESSAGE - len(encode_name(group))
+        required = (self.topic, self.key, self.shard, self.shard_key, self.value)
         with suppress(LimitExceeded):
             if self.origin:
-                return encode_value([*self[:-1], int(self.origin)], "the request", limit)
-        return encode_value(self[:-1], "the request", limit)
+                return encode_value([*required, int(self.origin)], "the request", limit)
+        return encode_value(required, "the request", limit)
 
     def shard_in(self, count: int | None) -> int:
         """Return its shard. Each side passes the count that it knows, so a stale one cannot misdirect it."""
-        return self.shard or 0 if self.shard_key is None else shard_of(self.shard_key, count or 1)
+        if self.shard_key is None:
+            return self.shard or 0
+        return shard_of(self.shard_key, count or 1)
 
 
 def open_envelope(packed_untrusted: bytes) -> Envelope | None:
@@ -105,6 +108,17 @@ class Owner(NamedTuple):
     """Whether it is known to run the shard, rather than to be starting or stopping it."""
 
 
+class Cause(NamedTuple):
+    """Why a call has no reply, in the terms of `AskFailed`."""
+
+    outcome: str
+    member: str | None
+    detail: str
+
+
+_NOT_ASKED = Cause("no owner", None, "")
+
+
 @dataclass(eq=False, slots=True)
 class OwnerCall(Call):
     """Send an envelope to the owner that `find` returns. Without one, `find` returns the reason."""
@@ -123,8 +137,8 @@ class OwnerCall(Call):
     """How often `owner` has refused. It is not asked again before `repeat_at`."""
     repeat_at: float = -inf
     asked_at: float = -inf
-    failure: tuple[str, str | None, str] = "no owner", None, ""
-    """The outcome, member and detail to report if the time runs out."""
+    failure: Cause = _NOT_ASKED
+    """What to report if the time runs out."""
 
     def fail(self, error: BaseException) -> None:  # noqa: D102
         self.result.set_exception(error)
@@ -139,6 +153,14 @@ class OwnerCall(Call):
         self.fail(AskFailed(what, *self.failure))
 
 
+class _Retry(NamedTuple):
+    """A call's next attempt, as an entry of a heap."""
+
+    due: float
+    serial: int
+    call: OwnerCall
+
+
 class Router:
     """One node's open `ask_owner` calls. Each is either waiting for its next attempt, or being asked."""
 
@@ -146,13 +168,13 @@ class Router:
         self.calls: dict[OwnerCall, None] = {}
         self._messenger = messenger
         self._asked: dict[asker.GroupAsk, OwnerCall] = {}
-        self._waiting: list[tuple[float, int, OwnerCall]] = []
+        self._waiting: list[_Retry] = []
         self._serials = count()
 
     def start(self, call: OwnerCall, now: float) -> None:
         """Make the first attempt."""
         if len(self.calls) == MAX_OPEN_CALLS:
-            call.failure = "busy", None, f"this coordinator has {MAX_OPEN_CALLS} open calls"
+            call.failure = Cause("busy", None, f"this coordinator has {MAX_OPEN_CALLS} open calls")
             call.give_up()
         else:
             self.calls[call], call.expires_at = None, now + call.timeout
@@ -167,39 +189,24 @@ class Router:
             call.result.set_result(decode_capabilities(attempt.values[member]))
             return
         outcome, detail = attempt.failed[member], attempt.details.get(member, b"")
+        is_sent = member in attempt.sent
         if outcome == "unsupported" or (outcome == "no handler" and not detail):  # until 0.3.0
-            call.failure = "unsupported", member, "its release predates ask_owner; upgrade it"
+            call.failure = Cause("unsupported", member, "its release predates ask_owner; upgrade it")
             self._fail(call)
-        elif outcome == "busy" or member not in attempt.sent:
-            is_sent = member in attempt.sent
-            if is_sent and detail != NO_STATE and call.owner is not None and call.owner.is_settled:
-                delay = backoff(call.refusals, initial=REPEAT_DELAY, maximum=MAX_REPEAT_DELAY, factor=4)
-                call.refusals += 1
-                call.repeat_at = min(now + delay, call.expires_at - 2 * MAX_RETRY_DELAY)
-            if outcome == "gone" or detail not in (b"", NO_THREAD):
-                # `AskFailed` itself says that the handler has not run.
-                call.failure = (
-                    "no owner",
-                    member,
-                    "it is stopping" if detail == STOPPING else decode_detail(detail),
-                )
-            elif outcome == "timeout":
-                call.failure = "no owner", member, "it does not answer this node; check the link to it"
-            elif is_sent:
-                if not call.attempts or call.expires_at - call.asked_at >= MIN_FAIR_TIME:
-                    call.failure = "busy", member, decode_detail(detail or OVERLOADED)
-            elif call.expires_at - call.asked_at > call.timeout / 4:  # a late attempt never had a chance
-                call.failure = "busy", member, CROWDED if attempt.is_crowded_out else UNSENT
-            self._wait(call, now)
+        elif is_sent and outcome != "busy":  # the handler may have run, and must not run twice
+            call.failure = Cause(outcome, member, decode_detail(detail))
+            self._fail(call)
         else:
-            call.failure = outcome, member, decode_detail(detail)
-            self._fail(call)
+            if is_sent and detail != NO_STATE:
+                _delay_repeat(call, now)
+            call.failure = _cause_of_retry(call, attempt, member) or call.failure
+            self._wait(call, now)
 
     def step(self, now: float) -> float:
         """Make the attempts that are due, and return the next deadline."""
-        while self._waiting and self._waiting[0][0] <= now:
-            self._attempt(heappop(self._waiting)[2], now)
-        return self._waiting[0][0] if self._waiting else inf
+        while self._waiting and self._waiting[0].due <= now:
+            self._attempt(heappop(self._waiting).call, now)
+        return self._waiting[0].due if self._waiting else inf
 
     def _attempt(self, call: OwnerCall, now: float) -> None:
         if now >= call.expires_at:
@@ -208,7 +215,7 @@ class Router:
         envelope = call.envelope._replace(origin=call.origin())
         owner = call.find(envelope)
         if isinstance(owner, str):
-            call.owner, call.failure = None, ("no owner", call.failure[1], owner)
+            call.owner, call.failure = None, Cause("no owner", call.failure.member, owner)
             self._wait(call, now)
         elif owner == call.owner and now < call.repeat_at:
             self._wait(call, now)
@@ -229,8 +236,37 @@ class Router:
     def _wait(self, call: OwnerCall, now: float) -> None:
         due = now + backoff(call.attempts, initial=RETRY_DELAY, maximum=MAX_RETRY_DELAY)
         call.attempts += 1
-        heappush(self._waiting, (min(due, call.expires_at), next(self._serials), call))
+        heappush(self._waiting, _Retry(min(due, call.expires_at), next(self._serials), call))
 
     def _fail(self, call: OwnerCall) -> None:
         del self.calls[call]
         call.give_up()
+
+
+def _delay_repeat(call: OwnerCall, now: float) -> None:
+    """Ask a settled owner less often after each refusal, because repeats slow its other requests."""
+    if call.owner is not None and call.owner.is_settled:
+        delay = backoff(call.refusals, initial=REPEAT_DELAY, maximum=MAX_REPEAT_DELAY, factor=4)
+        call.refusals += 1
+        call.repeat_at = min(now + delay, call.expires_at - 2 * MAX_RETRY_DELAY)
+
+
+def _cause_of_retry(call: OwnerCall, attempt: asker.GroupAsk, member: str) -> Cause | None:
+    """Return why an attempt ran no handler, or `None` if it began too late to show anything.
+
+    A last retry has almost no time left. It must not replace the real cause, or blame a healthy owner.
+    """
+    outcome, detail = attempt.failed[member], attempt.details.get(member, b"")
+    if detail == STOPPING:
+        return Cause("no owner", member, "it is stopping")  # `AskFailed` adds that the handler has not run
+    if outcome == "gone" or detail not in (b"", NO_THREAD):
+        return Cause("no owner", member, decode_detail(detail))
+    if outcome == "timeout":
+        return Cause("no owner", member, "it does not answer this node; check the link to it")
+    time_allowed = call.expires_at - call.asked_at
+    if member in attempt.sent:
+        is_late_retry = call.attempts > 0 and time_allowed < MIN_FAIR_TIME
+        return None if is_late_retry else Cause("busy", member, decode_detail(detail or OVERLOADED))
+    if time_allowed <= call.timeout / 4:
+        return None
+    return Cause("busy", member, CROWDED if attempt.is_crowded_out else UNSENT)
