@@ -190,31 +190,41 @@ class ConvergenceExchange:
     def receive(self, peer: Peer, section: Acks | AckRequest, now: float) -> bool:
         """Process and reply to entries. Return whether the sender asked about a different view."""
         self.compare_views(now)
-        asked = isinstance(section, AckRequest)
+        is_request = isinstance(section, AckRequest)
         differs = False
         replies: dict[Scope, Entry] = {}
-        missing: list[int] = []
         for received in section.entries:
-            entry = received
-            if isinstance(entry.scope, str) and entry.digest:
-                group = self._state.replica.groups.get(entry.scope)
-                if group is not None and group.hash == entry.digest:
-                    entry = entry._replace(scope=self._convergence.track_epoch(group, now, reopen=False))
-                elif group is None or not exists(group.epoch):
-                    missing.append(entry.digest)  # it may be a deletion, which no repair would bring
+            entry = self._with_local_scope(received, now)
             is_ahead = self._convergence.receive(section.live, entry, now)
             if is_ahead is None:
                 differs = True
-            elif is_ahead and (asked or entry.stamp < self._convergence[entry.scope].stamp):
+            elif is_ahead and (is_request or entry.stamp < self._convergence[entry.scope].stamp):
                 replies[entry.scope] = self._convergence.entry(entry.scope)
         if replies:
             for chunk in self._packed(Acks, list(replies.values())):
                 self._outbox.answer(peer, chunk)
-        if asked and missing:
+        if not is_request:
+            return False
+        if missing := [entry.digest for entry in section.entries if self._may_be_unknown_epoch(entry)]:
             self._outbox.answer(peer, pack_section(Want(pack_hashes(missing))))
-        if asked and self._should_track_leaver(peer):
+        if self._should_track_leaver(peer):
             self._leavers[peer] = None
-        return asked and differs
+        return differs
+
+    def _with_local_scope(self, entry: Entry, now: float) -> Entry:
+        """Move an entry to its group's epoch scope if its digest is the hash of the group's register."""
+        if isinstance(entry.scope, str) and entry.digest:
+            group = self._state.replica.groups.get(entry.scope)
+            if group is not None and group.hash == entry.digest:
+                return entry._replace(scope=self._convergence.track_epoch(group, now, reopen=False))
+        return entry
+
+    def _may_be_unknown_epoch(self, entry: Entry) -> bool:
+        """Return whether an entry may be for a deletion that this node lacks, which no repair would bring."""
+        if not (isinstance(entry.scope, str) and entry.digest):
+            return False
+        group = self._state.replica.groups.get(entry.scope)
+        return group is None or (group.hash != entry.digest and not exists(group.epoch))
 
     def _should_track_leaver(self, peer: Peer) -> bool:
         """Return whether a peer is gone, has validated its advertised address, and can still be tracked."""

@@ -11,9 +11,9 @@ An accepted join still fails if another node wins the member id first, unless th
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 from gossipgroups.errors import GossipError, MemberNotJoined
 from gossipgroups.protocol.batching.delayed_updates import DelayedUpdates, IsHeld, holds_nothing
@@ -64,6 +64,13 @@ class Refused:
 Outcome = Applied | Done | Refused
 
 
+class _Queued(NamedTuple):
+    """An operation that has been neither accepted nor refused."""
+
+    number: int
+    command: Command
+
+
 @dataclass(slots=True)
 class _InFlight:
     """An operation that has been applied but has not completed."""
@@ -99,8 +106,8 @@ class Operations:
         self._rules = Rules(state.me, state.replica, state.views, state.memberships, state.exceeded_limit)
         self._challenges = challenges
         self.keeper: MembershipKeeper = MembershipKeeper(state, self._rules, defences, merge)
-        self._queue: deque[tuple[int, Command]] = deque()
-        self.batch: list[tuple[int, Command]] = []
+        self._queue: deque[_Queued] = deque()
+        self.batch: list[_Queued] = []
         """The operations that the gate holds, and those behind them."""
         self._in_flight: dict[int, _InFlight] = {}
         self._by_scope: dict[Scope, list[int]] = {}
@@ -131,7 +138,7 @@ class Operations:
     @property
     def queued(self) -> range:
         """The numbers from the oldest operation that has not been accepted or refused, to the newest."""
-        firsts = [queue[0][0] for queue in (self._queue, self.batch) if queue]
+        firsts = [queue[0].number for queue in (self._queue, self.batch) if queue]
         return range(min(firsts, default=self._last + 1), self._last + 1)
 
     @property
@@ -147,7 +154,7 @@ class Operations:
     def submit(self, command: Command) -> int:
         """Queue an operation, and return the number that identifies its outcomes."""
         self._last += 1
-        self._queue.append((self._last, command))
+        self._queue.append(_Queued(self._last, command))
         if isinstance(command, LeaveAll):  # an expired lease is a failure
             self._release_batch()
         return self._last
@@ -163,7 +170,7 @@ class Operations:
         undecided, self._undecided = self._undecided, []
         for number in undecided:
             self._finish(number)
-        if self.batch and not _must_wait(self.batch[0][1], is_held):
+        if self.batch and not _must_wait(self.batch[0].command, is_held):
             self._release_batch()
         while self._queue:
             number, command = self._queue[0]
@@ -237,37 +244,54 @@ class Operations:
     def _execute(
         self, number: int, command: Command, now: float, is_held: IsHeld, *, took_over: bool
     ) -> None:
-        if isinstance(command, Leave) and not command.ends(
-            self._memberships.token_of(command.group, command.member)
-        ):
+        """Accept or refuse an operation. `took_over` tells that the owner of its member id did not ack."""
+        if isinstance(command, Leave) and self._is_outdated(command):
             self.outcomes += [Applied(number), Done(number, converged=True)]
             return
         # The keeper is probing a rival for the id, which is usually a dead predecessor.
-        must_wait = isinstance(command, Update) and self.keeper.is_undecided(command.group, command.member)
+        is_undecided = isinstance(command, Update) and self.keeper.is_undecided(command.group, command.member)
         try:
-            registers = [] if must_wait else self._rules.registers(command, took_over)
+            registers = [] if is_undecided else self._rules.registers(command, took_over)
         except GossipError as error:
             self.outcomes.append(Refused(number, error))
             return
-        operation = self._in_flight[number] = _InFlight()
+        self._in_flight[number] = _InFlight()
+        if isinstance(command, Update):
+            must_wait = is_undecided or is_held(command.group) or self._delayed.delays(now)
+            if must_wait and self._delay(number, command, now):
+                return
+        self._note_intent(number, command)
+        self._apply(number, command, registers, now)
+
+    def _is_outdated(self, leave: Leave) -> bool:
+        """Return whether a leave is meant for a membership that has already ended."""
+        return not leave.ends(self._memberships.token_of(leave.group, leave.member))
+
+    def _delay(self, number: int, update: Update, now: float) -> bool:
+        """Accept an update that `_write_delayed` will write. Return false if its member is not local."""
+        if not self._memberships.update(update.group, update.member, update.capabilities):
+            return False
+        self._delayed.add(update.group, update.member, number, now, update.max_deferral)
+        self._state.changed_groups.add(update.group)
+        self.outcomes.append(Applied(number))
+        return True
+
+    def _note_intent(self, number: int, command: Command) -> None:
+        """Tell the keeper what the application now wants, so that it restores nothing else."""
         match command:
             case Leave(group, member):
                 self._withdraw([(group, member)], "removed" if command.token is None else "left")
             case LeaveAll(member):
                 self._withdraw(self._memberships.keys(member), "expired")
             case Create(group):
-                operation.created = group
+                self._in_flight[number].created = group
                 self.keeper.being_created[group] = None
-            case Update(group, member, capabilities, max_deferral) if (
-                must_wait or is_held(group) or self._delayed.delays(now)
-            ):
-                if self._memberships.update(group, member, capabilities):
-                    self._delayed.add(group, member, number, now, max_deferral)
-                    self._state.changed_groups.add(group)
-                    self.outcomes.append(Applied(number))
-                    return
             case Delete(group):
                 self.keeper.being_created.pop(group, None)
+
+    def _apply(self, number: int, command: Command, registers: Sequence[Register], now: float) -> None:
+        """Write an accepted operation's registers, and wait for the reports of their scopes."""
+        operation = self._in_flight[number]
         for register in registers:
             self.keeper.write(register, now)
             if isinstance(command, Join) and isinstance(register, MembershipRegister):

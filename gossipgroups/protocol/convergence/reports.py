@@ -7,11 +7,11 @@ join, and its deletion after they leave.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from heapq import heappop, heappush
 from itertools import count, groupby
 from math import inf
-from operator import itemgetter
+from operator import attrgetter
 from typing import NamedTuple
 
 from gossipgroups.config import Config
@@ -202,8 +202,8 @@ class EventReporter:
             return []
         late: dict[Scope, tuple[float, int, Scope]] = {}
         while self.deadline <= now:
-            entry = heappop(self._queue)
-            late[entry[2]] = entry
+            since, number, scope = heappop(self._queue)
+            late[scope] = since, number, scope
         for entry in late.values():
             heappush(self._queue, entry)  # until they are reported
         return sorted(late, key=report_order)
@@ -338,11 +338,12 @@ class EventReporter:
     def _emit_missed_epochs(self, group: str, epoch: int) -> None:
         """Report a group's earlier, unreported epochs if their members were visible in a snapshot."""
         shown = self._shown.get(group, {})
-        missed = sorted((record.epoch, member) for member, record in shown.items() if record.epoch < epoch)
-        for _, members in groupby(missed, itemgetter(0)):
+        missed = [record for record in shown.values() if record.epoch < epoch]
+        missed.sort(key=attrgetter("epoch", "member"))
+        for _, records in groupby(missed, attrgetter("epoch")):
             self.events.append(GroupCreated(group, converged=False))
-            for _, member in members:
-                self._emit_transient(shown.pop(member))
+            for record in records:
+                self._emit_transient(shown.pop(record.member))
             self.events.append(GroupDeleted(group, converged=False))
 
     def _emit_transient(self, record: MembershipRegister) -> None:
@@ -383,23 +384,22 @@ class EventReporter:
         self.changes.append(change)
 
     def _emit_members(self, group: str, view: Mapping[str, MembershipRegister], converged: bool) -> None:
+        """Emit the differences between a group's last reported view and `view`, which replaces it."""
         before = self._reported.get(group, {})
         touched = self._touched.pop(group, {})
-        epoch = self._epochs.get(group, 0)
         hidden = self._hidden.pop(group, {})
         self._displaced.clear(group)
-        for member, record in sorted(self._shown.pop(group, {}).items()):
-            if record.epoch > epoch:
-                self._shown.setdefault(group, {})[member] = record  # its group is not reported yet
-            elif member not in before and (member not in view or self._has_restarted(record, view[member])):
-                self._emit_transient(record)
+        if group in self._shown:
+            self._emit_transients(group, view)
         # If either is empty, all members of the other differ.
         differing = touched if before and view else {**before, **view}
         for member in sorted({*differing, *touched, *hidden}):
             old, new = before.get(member), view.get(member)
             if old is None and new is None:
+                # It came and went, which only a watch that began meanwhile needs to know.
                 self._add_change(MemberChange(group, member, None))
             elif old is not None and new is not None and member in hidden:
+                # An application that saw a snapshot without it would otherwise never learn of its return.
                 self._emit_leave(old, False, hidden[member])
                 self._emit_join(new, converged)
             elif old is not None and new is not None and old.node_id == new.node_id:
@@ -409,15 +409,29 @@ class EventReporter:
                     self._emit_leave(old, converged, self._reason(old))
                 if new is not None:
                     self._emit_join(new, converged)
+        self._store_reported(group, view, differing)
+
+    def _emit_transients(self, group: str, view: Mapping[str, MembershipRegister]) -> None:
+        """Emit the members that a snapshot has shown, but that left or restarted before their report."""
+        reported, epoch = self.reported(group), self._epochs.get(group, 0)
+        for member, record in sorted(self._shown.pop(group).items()):
+            if record.epoch > epoch:
+                self._shown.setdefault(group, {})[member] = record  # its group is not reported yet
+            elif member not in reported and (member not in view or self._has_restarted(record, view[member])):
+                self._emit_transient(record)
+
+    def _store_reported(
+        self, group: str, view: Mapping[str, MembershipRegister], differing: Iterable[str]
+    ) -> None:
+        """Make `view` the last reported one. The cost depends on the changes, not on the group's size."""
+        reported = self._reported.setdefault(group, {})
         for member in differing:
             if member in view:
-                before[member] = view[member]
+                reported[member] = view[member]
             else:
-                before.pop(member, None)
-        if before:
-            self._reported[group] = before
-        else:
-            self._reported.pop(group, None)
+                reported.pop(member, None)
+        if not reported:
+            del self._reported[group]
 
     def _reason(self, record: MembershipRegister) -> Reason:
         """Return the reason why a reported member left the view."""
