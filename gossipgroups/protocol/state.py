@@ -222,12 +222,8 @@ class State:
             self.live.lost.discard(node_id)
         was_live = old is not None and old.live
         is_live = new is not None and new.live
-        if is_live != was_live and register.speaks_only_version_1:
-            self._version_1_nodes += 1 if is_live else -1
-            self.tombstones.set_compared(self._version_1_nodes > 0)
         if is_live and not was_live:
-            self.live.add(node_id)
-            self._emit(NodeJoined, register)
+            self._add_live(register)
         if new is Status.SUSPECT:
             self.live.suspects.add(node_id)
             if old is not Status.SUSPECT:
@@ -235,11 +231,26 @@ class State:
         elif old is Status.SUSPECT:
             self.live.suspects.discard(node_id)
         if was_live and not is_live:
-            self.live.remove(node_id)
-            for group, displaced in self.displaced.items():  # it may have been about to restore a member
-                previous = {member: self.views[group].get(member) for member in displaced}
-                self.views.touched[group] = previous | self.views.touched.get(group, {})
-            self._emit(NodeLeft if new is Status.LEFT else NodeFailed, register)
+            self._remove_live(register, has_left=new is Status.LEFT)
+
+    def _add_live(self, register: NodeRegister) -> None:
+        if register.speaks_only_version_1:
+            self._count_version_1_nodes(+1)
+        self.live.add(register.node_id)
+        self._emit(NodeJoined, register)
+
+    def _remove_live(self, register: NodeRegister, *, has_left: bool) -> None:
+        if register.speaks_only_version_1:
+            self._count_version_1_nodes(-1)
+        self.live.remove(register.node_id)
+        for group, displaced in self.displaced.items():  # it may have been about to restore a member
+            previous = {member: self.views[group].get(member) for member in displaced}
+            self.views.touched[group] = previous | self.views.touched.get(group, {})
+        self._emit(NodeLeft if has_left else NodeFailed, register)
+
+    def _count_version_1_nodes(self, change: int) -> None:  # until 0.1.0
+        self._version_1_nodes += change
+        self.tombstones.set_compared(self._version_1_nodes > 0)
 
     def emit_local_event(self, event: type[AddressUnreachable | Isolated | Reconnected]) -> None:
         """Emit an event about the local node."""

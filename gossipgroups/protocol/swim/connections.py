@@ -177,24 +177,26 @@ class Connections:
                 return
             before = old.listener if old is not None and old.status.live else None
             after = new.listener if is_live else None
-            if before == after:
-                return
-            if (
-                new.node_id == self._me
-                or before in self._successors
-                or (before == own and new.node_id < self._me)
-            ):
-                self._is_outdated = True
-            elif after == own:
-                if new.node_id > self._me:
-                    return
-                self._is_passive, self._successors = True, []
-            elif after is None or not self._insert(after, own):
-                return
-            self._has_changed = True
-            self.deadline = min(self.deadline, self._change_at)
+            if before != after and self._move_listener(new.node_id, before, after, own):
+                self._has_changed = True
+                self.deadline = min(self.deadline, self._change_at)
         except Exception as error:
             self.disable(error)
+
+    def _move_listener(
+        self, node_id: NodeId, before: Address | None, after: Address | None, own: Address
+    ) -> bool:
+        """Replace a node's listener, which is `None` unless it is live. Return whether the ring changes."""
+        precedes_this_node = node_id < self._me  # in one process, the lowest id manages the connections
+        may_have_managed = before == own and precedes_this_node
+        if node_id == self._me or before in self._successors or may_have_managed:
+            self._is_outdated = True
+            return True
+        if after == own:
+            if precedes_this_node:
+                self._is_passive, self._successors = True, []
+            return precedes_this_node
+        return after is not None and self._insert(after, own)
 
     def tick(self, now: float) -> list[NodeId]:
         """Run due timers. Return the nodes to ping, because a listener must be verified before connecting."""

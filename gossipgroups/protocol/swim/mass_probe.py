@@ -120,14 +120,20 @@ class MassProbe:
         self._repeat_at = now + max(self._config.silent_timeout / 2, probe_time)
         self._is_repeating |= self._are_most_silent() and self.is_quiet(now)
         accused = {peer: one for peer, one in self._suspicions.items() if self._me in one.accusers}
-        peers = [peer for peer in self._live.ids if peer != self._me and peer not in accused]
-        targets = [peer for peer in self._responders if peer in peers][:KEPT_RESPONDERS]
+        candidates = [peer for peer in self._live.ids if peer != self._me and peer not in accused]
+        survivors = [peer for peer in self._responders if peer in candidates][:KEPT_RESPONDERS]
         if self._is_repeating:
-            self._share_accusations(accused, targets)
-        others = [peer for peer in peers if peer not in targets]
+            self._share_accusations(accused, survivors)
+        targets = self._fill_batch(survivors, candidates)
+        self._responders, self._size = [], len(targets) + len(accused)
+        return targets
+
+    def _fill_batch(self, survivors: list[NodeId], candidates: list[NodeId]) -> list[NodeId]:
+        """Return the known survivors, followed by as many other random candidates as a mass probe allows."""
+        targets = list(survivors)
+        others = [peer for peer in candidates if peer not in survivors]
         while others and len(targets) < MASS_PROBE_SIZE:
             targets.append(others.pop(self._random.randrange(len(others))))
-        self._responders, self._size = [], len(targets) + len(accused)
         return targets
 
     def relays(self) -> list[NodeId]:
