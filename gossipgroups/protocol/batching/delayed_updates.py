@@ -13,6 +13,8 @@ from gossipgroups.protocol.batching.schedule import BatchSchedule
 
 MAX_DEFERRED_BATCHES = 5
 """Maximum number of batch intervals for which an update waits for its group to converge."""
+_RELEASED = -inf
+"""Stands for the end of a group's deferral once the gate has released its updates."""
 
 Member = tuple[str, str]
 """A group and a member id."""
@@ -33,7 +35,7 @@ class DelayedUpdates:
         self._has_converged = has_converged
         self._numbers: dict[Member, list[int]] = {}
         self._defer_until: dict[str, float] = {}
-        """When each group's queued updates stop waiting for it to converge."""
+        """When each group's queued updates stop waiting for it to converge, or `_RELEASED`."""
         self._held: set[str] = set()
         """The groups whose updates wait for the gate."""
         self.deadline: float = inf
@@ -72,10 +74,11 @@ class DelayedUpdates:
         Updates to a group that has not converged are deferred for a limited number of batches. Those that the
         gate has released go with the next batch, even if it has closed again.
         """
-        held = {group for group, until in self._defer_until.items() if until > -inf and is_held(group)}
+        held = {group for group, until in self._defer_until.items() if until != _RELEASED and is_held(group)}
         if released := self._held.intersection(self._defer_until) - held:
-            self._defer_until |= dict.fromkeys(released, -inf)
-            self.deadline = self.deadline if self.delays(now) else now
+            self._defer_until |= dict.fromkeys(released, _RELEASED)
+            if not self.delays(now):  # there is no batch to wait for
+                self.deadline = now
         self._held = held
         if self.deadline > now:
             return {}
@@ -84,11 +87,20 @@ class DelayedUpdates:
             for group, until in self._defer_until.items()
             if group not in held and (until <= now or self._has_converged(group))
         }
-        taken = {member: numbers for member, numbers in self._numbers.items() if member[0] in due}
+        return self._take_batch(due, now)
+
+    def _take_batch(self, groups: set[str], now: float) -> dict[Member, list[int]]:
+        """Remove and return the updates to these groups, and schedule the next batch for the others."""
+        taken = {
+            (group, member): numbers for (group, member), numbers in self._numbers.items() if group in groups
+        }
         self._numbers = {member: numbers for member, numbers in self._numbers.items() if member not in taken}
-        self._defer_until = {group: until for group, until in self._defer_until.items() if group not in due}
+        self._defer_until = {
+            group: until for group, until in self._defer_until.items() if group not in groups
+        }
         self.deadline = self._schedule.next(now) if self._numbers else inf
-        self.made += bool(taken)
+        if taken:
+            self.made += 1
         return taken
 
     def remove(self, group: str, member: str) -> list[int]:

@@ -129,39 +129,44 @@ class _Batch:
         ids = self._state.live.ids
         above = [ids[neighbour] for neighbour in tree.next_above(index)]
         below = [ids[neighbour] for neighbour in tree.next_below(index)]
-        level, levels = self._schedule.level, tree.height(tree.root)
-        comes_from_above = False
-        for group, senders in self._new.items():
-            if not senders.isdisjoint(above):
-                comes_from_above = True
-                self._pause(group, now + level / 2, now)  # a batch may take several datagrams
-            else:
-                self._pause(group, now + level * (levels + 1.5), now)
-            if not senders.issubset(above):
-                self._send_up_at = min(self._send_up_at, now + level * tree.height(index))
-                self._send_down_at = min(self._send_down_at, now + level * (levels + 1))
-        self._new = {}
-        if {sender for _, sender in self._to_send_up.values()}.issuperset((self._state.me, *below)):
-            self._send_up_at = min(self._send_up_at, now)  # the whole subtree has reported
-        if self._send_up_at <= now:
-            self._send_up_at = inf
+        is_from_above = any(not senders.isdisjoint(above) for senders in self._new.values())
+        self._start_timers(tree, index, above, now)
+        reported = {sender for _, sender in self._to_send_up.values()}
+        has_whole_subtree = reported.issuperset((self._state.me, *below))
+        if has_whole_subtree or self._send_up_at <= now:
             self._send(above, self._to_send_up)
-            self._to_send_up = {}
-            comes_from_above |= not above
-        if comes_from_above or self._send_down_at <= now:
+            self._to_send_up, self._send_up_at = {}, inf
+            if not above:  # the root turns the batch around
+                self._send_down_at = now
+        if is_from_above or self._send_down_at <= now:
             self._send(below, self._to_send_down)
-            self._to_send_down = {}
-            self._send_down_at = inf
+            self._to_send_down, self._send_down_at = {}, inf
+            # An update that stayed behind would go out with a later batch, and could resurrect its member.
             self._to_send_up = {
                 key: (update, sender)
                 for key, (update, sender) in self._to_send_up.items()
                 if self._send_up_at < inf and sender not in above
             }
 
+    def _start_timers(self, tree: SpanningTree, index: int, above: list[NodeId], now: float) -> None:
+        """Set the timeouts for the new updates, and pause their groups until the batch should be complete."""
+        level, levels = self._schedule.level, tree.height(tree.root)
+        for group, senders in self._new.items():
+            if senders.isdisjoint(above):
+                self._pause(group, now + level * (levels + 1.5), now)
+            else:  # the batch is on its way down, but may take several datagrams
+                self._pause(group, now + level / 2, now)
+            if not senders.issubset(above):
+                self._send_up_at = min(self._send_up_at, now + level * tree.height(index))
+                self._send_down_at = min(self._send_down_at, now + level * (levels + 1))
+        self._new = {}
+
     def _send(self, targets: Collection[NodeId], updates: Updates) -> None:
         """Send each target the updates that did not come from it."""
+        if not targets:
+            return
         find = self._state.replica.find
-        current = [item for item in updates.values() if targets and find(item[0]) is item[0]]
+        current = [(update, sender) for update, sender in updates.values() if find(update) is update]
         senders = {sender for _, sender in current}
         everything = pack_registers(update.packed for update, _ in current)
         for target in targets:
