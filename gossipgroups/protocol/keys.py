@@ -31,8 +31,8 @@ _DELIMITERS = [re.compile(marks) for marks in (r"[\s#]+", r"[\s#:,;@?&'\"()=]+",
 """Delimiters that may surround a key. Some also occur in base64, so each set is tried separately."""
 _BREAK = r"(?:[\s,;]|\\[rn])*+"
 _FOLDED = re.compile(
-    rf" ([0-9a-f]{{4}}|not encrypted){_BREAK}"
-    rf"([A-Za-z0-9+/]{{43}}=|plain(?=  # not encrypted)){_BREAK}(?:#(.*))?"
+    rf" (?P<label>[0-9a-f]{{4}}|not encrypted){_BREAK}"
+    rf"(?P<key>[A-Za-z0-9+/]{{43}}=|plain(?=  # not encrypted)){_BREAK}(?:#(?P<comment>.*))?"
 )
 """The comment that `KeyRing.text` writes, and a further line whose line break was lost or escaped."""
 _ID = re.compile(f"[0-9a-f]{{{2 * KEY_ID_BYTES}}}")
@@ -163,8 +163,9 @@ class KeyRing:
                 except InvalidValue as error:
                     raise InvalidValue(f"line {number}: {error}") from None
                 folded = _FOLDED.fullmatch(comment)
-                is_folded = folded is not None and folded[1] == _label(keys[-1])
-                bare, comment = (folded[2], folded[3] or "") if folded and is_folded else ("", "")
+                if folded is None or folded["label"] != _label(keys[-1]):
+                    break
+                bare, comment = folded["key"], folded["comment"] or ""
         return cls(keys)
 
     @property

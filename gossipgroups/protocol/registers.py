@@ -65,7 +65,10 @@ def hash_bytes(data: bytes) -> int:
 def make_node_id(random: Random, grace: float, listener_port: int, *, is_listener_marked: bool) -> NodeId:
     """Return a new node id, which also advertises these properties of the node's `NodeRegister`."""
     prefix = bytearray(random.randbytes(NODE_ID_BYTES)[:GRACE_INDEX])
-    prefix[_MARK_INDEX] = prefix[_MARK_INDEX] & ~1 | is_listener_marked
+    if is_listener_marked:
+        prefix[_MARK_INDEX] |= 1
+    else:
+        prefix[_MARK_INDEX] &= ~1
     return NodeId(bytes(prefix) + encode_grace(grace) + listener_port.to_bytes(2, "big"))
 
 
@@ -390,13 +393,14 @@ def decode_register(packed_untrusted: bytes) -> Register | None:
         raise BadPacket("register encoding") from None
     if type(values) is not list or not values or type(values[0]) is not int:
         raise BadPacket("register shape")
-    if values[0] not in _SHAPES:
+    kind, *fields = values
+    if kind not in _SHAPES:
         return None
-    shape, checks = _SHAPES[values[0]]
-    least = len(checks) - (shape is NodeRegister)  # `key_ids`, the last field, is optional
-    if not least < len(values) <= len(checks) + 1:
+    shape, checks = _SHAPES[kind]
+    required = len(checks) - 1 if shape is NodeRegister else len(checks)  # its last, `key_ids`, is optional
+    if not required <= len(fields) <= len(checks):
         raise BadPacket("register shape")
-    register: Register = shape(*(check(value) for check, value in zip(checks, values[1:], strict=False)))
+    register: Register = shape(*(check(value) for check, value in zip(checks, fields, strict=False)))
     if register.packed != packed_untrusted:
         raise BadPacket("register not canonical")
     return register

@@ -51,7 +51,7 @@ class ConvergenceTimes:
 
     def note_awaited(self, names: list[str], now: float) -> None:
         """Count a repeated poll that lacked only these nodes."""
-        others = [item for item in self.awaited.items() if item[0] not in names]
+        others = [(name, count) for name, count in self.awaited.items() if name not in names]
         counts = [(name, self.awaited.get(name, 0) + 1) for name in names]
         self.awaited = dict((others + counts)[-MAX_AWAITED:])
         self._last_awaited = now, tuple(names[:MAX_AWAITED])
@@ -59,10 +59,10 @@ class ConvergenceTimes:
     def add(self, seconds: float, converged: bool, now: float = 0.0) -> None:
         """Record a change that is reported at `now`."""
         if not converged:
+            self.late += 1
             awaited_at, names = self._last_awaited
             self.delayed_by = names if awaited_at >= now - seconds else ()
         self.counts[bisect_left(CONVERGENCE_BOUNDS, seconds) if converged else -1] += 1
-        self.late += not converged
         self.seconds += seconds
 
 

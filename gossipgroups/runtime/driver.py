@@ -255,9 +255,8 @@ class NodeDriver:
             keys = call.change(self._node.keys, self._handle.snapshot)
             if call.force is None and preferred is not None and preferred.ids[0] in keys.ids:
                 keys = keys.use(preferred.ids[0])  # a delayed switch remains due
-            self.use_keys(
-                keys, waits_for_peers=preferred is not None if call.force is None else not call.force
-            )
+            waits_for_peers = preferred is not None if call.force is None else not call.force
+            self.use_keys(keys, waits_for_peers=waits_for_peers)
             call.result.set_result(None)
         except GossipError as error:
             call.fail(error)

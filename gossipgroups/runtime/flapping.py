@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import NamedTuple
 
 from gossipgroups.events import DeclaredDead, Event, NodeFailed, NodeJoined
 from gossipgroups.logs import logger
@@ -17,6 +18,11 @@ ADVICE = (
 )
 
 
+class _Returns(NamedTuple):
+    times: int
+    last_event_at: float
+
+
 class FlapLog:
     """Counts the returns of each node, including this one. A restarted process is another node.
 
@@ -28,14 +34,17 @@ class FlapLog:
         self.flapping: dict[NodeId, str] = {}
         """The names of the nodes that are flapping. Other threads may copy it."""
         self._coordinator = coordinator
-        self._returns: dict[NodeId, tuple[int, float]] = {}
-        """For each node that has failed, its returns and the time of its last event, oldest first."""
+        self._returns: dict[NodeId, _Returns] = {}
+        """The returns of each node that has failed, in the order of their last events."""
         self._told_by: tuple[str | None, float] = None, -MAX_GAP
         self._own: NodeId | None = None
 
     def report(self, events: Iterable[Event], now: float) -> None:
         """Count the events, and forget the nodes that have been calm."""
-        while self._returns and self._returns[oldest := next(iter(self._returns))][1] < now - MAX_GAP:
+        while self._returns:
+            oldest = next(iter(self._returns))
+            if self._returns[oldest].last_event_at >= now - MAX_GAP:
+                break
             del self._returns[oldest]
             self.flapping.pop(oldest, None)
         for event in events:
@@ -51,8 +60,10 @@ class FlapLog:
         if isinstance(event, NodeJoined) and event.node_id not in self._returns:
             return
         is_return = not isinstance(event, NodeFailed)
-        count = self._returns.pop(event.node_id, (0, now))[0] + is_return
-        self._returns[event.node_id] = count, now
+        count = self._returns.pop(event.node_id, _Returns(0, now)).times
+        if is_return:
+            count += 1
+        self._returns[event.node_id] = _Returns(count, now)
         if is_return and str(count).rstrip("0") == str(RETURNS):  # and then at ten times as many
             self.flapping[event.node_id] = event.name
             logger.warning(

@@ -139,12 +139,13 @@ def _details(limit: str, replica: Replica) -> str:
         return "; this node is itself over the limit, so its peers do not store it"
     if limit not in ("members", "presences"):
         return ""
-    node_id, records = max(replica.members_by_node.items(), key=lambda item: len(item[1]), default=(None, ()))
-    if node_id is None:
+    counts = {node_id: len(records) for node_id, records in replica.members_by_node.items()}
+    if not counts:
         return ""  # the members have since left
+    node_id = max(counts, key=counts.__getitem__)
     node = replica.nodes.get(node_id)
     writer = f"node {node_id.hex()}" if node is None else f"node {node.name!r} at {node.address}"
-    return f"; the most records ({len(records)}) were written by {writer}"
+    return f"; the most records ({counts[node_id]}) were written by {writer}"
 
 
 LINES: dict[type[Event], tuple[int, str]] = {
@@ -187,7 +188,8 @@ def log_events(events: Sequence[Event], coordinator: str) -> None:
             converged=first.converged,
             reason=first.reason,
         )
-    logged = {kind for kind in set(map(type, events)) if kind in LINES and logger.is_enabled(LINES[kind][0])}
+    kinds = set(map(type, events))
+    logged = {kind for kind, (level, _) in LINES.items() if kind in kinds and logger.is_enabled(level)}
     if not logged:
         return
     for event in events:

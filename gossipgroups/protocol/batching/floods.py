@@ -45,7 +45,9 @@ class PrioritisedRumours(RumourQueue):
         super().add(register, transmits)
 
     def _demotion(self, group: str) -> int:
-        return 0 if len(self) < LONG_QUEUE else _DEMOTION * (1 + (self.backlogs[group] > MAX_BACKLOG))
+        if len(self) < LONG_QUEUE:
+            return 0
+        return 2 * _DEMOTION if self.backlogs[group] > MAX_BACKLOG else _DEMOTION
 
     def drop_converged(self, scopes: Iterable[Scope]) -> None:  # noqa: D102
         converged = frozenset(scopes)

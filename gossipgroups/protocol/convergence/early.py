@@ -6,6 +6,8 @@ would have to request its subtree's acknowledgements again.
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
 from gossipgroups.protocol.wire.messages import Scope
 
 MAX_BUFFERED_VIEWS = 16
@@ -22,13 +24,19 @@ def merge_acks(stamp: int, bits: int, other_stamp: int, other_bits: int) -> tupl
     return (stamp, bits) if stamp > other_stamp else (other_stamp, other_bits)
 
 
+class _Buffered(NamedTuple):
+    stamp: int
+    bits: int
+    expires_at: float
+
+
 class EarlyAcks:
     """Buffers bitmaps for views that differ from the local one, for up to `seconds`."""
 
     def __init__(self, seconds: float) -> None:
         self._seconds = seconds
-        self._buffered: dict[View, tuple[float, int, int]] = {}
-        """The expiry time, stamp and bitmap of each view, in order of expiry."""
+        self._buffered: dict[View, _Buffered] = {}
+        """The bitmap of each view, in order of expiry."""
 
     def __len__(self) -> int:
         return len(self._buffered)
@@ -39,12 +47,14 @@ class EarlyAcks:
             stamp, bits = merge_acks(stamp, bits, *buffered)
         while self._buffered:
             oldest = next(iter(self._buffered))
-            if len(self._buffered) < MAX_BUFFERED_VIEWS and self._buffered[oldest][0] > now:
+            if len(self._buffered) < MAX_BUFFERED_VIEWS and self._buffered[oldest].expires_at > now:
                 break
             del self._buffered[oldest]
-        self._buffered[view] = (now + self._seconds, stamp, bits)
+        self._buffered[view] = _Buffered(stamp, bits, now + self._seconds)
 
     def take(self, view: View, now: float) -> tuple[int, int] | None:
         """Remove and return a view's stamp and bitmap, or `None` if they are missing or expired."""
         buffered = self._buffered.pop(view, None)
-        return None if buffered is None or buffered[0] <= now else buffered[1:]
+        if buffered is None or buffered.expires_at <= now:
+            return None
+        return buffered.stamp, buffered.bits

@@ -226,7 +226,9 @@ class Operations:
         """Make the operations that wait for the root scope also wait for the epochs separated from it."""
         waiting, self._on_root = self._on_root, []
         for number, own in waiting:
-            for group in groups if own is None else [own] if own in groups else []:
+            if own is not None and own not in groups:
+                continue
+            for group in groups if own is None else [own]:
                 self._in_flight[number].waits += 1
                 self._by_scope.setdefault(epoch_scope(group), []).append(number)
 

@@ -59,8 +59,9 @@ class Rounds:
         self._me = me
         self._live = live
         self._together = together
-        self._seen: tuple[int, int | None] = (-1, None)
-        """Cached live set version, and this node's index in that version."""
+        self._index: int | None = None
+        self._index_version = -1
+        """The version of the live set for which `_index` is cached."""
         self.scopes: dict[Scope, ScopeProgress] = {ROOT: ScopeProgress(), WHOLE: ScopeProgress()}
         self.open: dict[Scope, None] = {}
         """Scopes that have not converged, or whose bitmap changed afterwards."""
@@ -72,13 +73,14 @@ class Rounds:
     @property
     def has_many_open(self) -> bool:
         """Whether enough scopes are open to track them together as `WHOLE`."""
-        return len(self.open) - (WHOLE in self.open) > self._together
+        others = len(self.open) - 1 if WHOLE in self.open else len(self.open)
+        return others > self._together
 
     def index(self) -> int | None:
         """Return this node's index in the live set, or `None` after it has left."""
-        if self._seen[0] != self._live.version:
-            self._seen = (self._live.version, self._live.index(self._me))
-        return self._seen[1]
+        if self._index_version != self._live.version:
+            self._index, self._index_version = self._live.index(self._me), self._live.version
+        return self._index
 
     def own_bit(self) -> int:
         """Return this node's bit, or 0 after it has left."""

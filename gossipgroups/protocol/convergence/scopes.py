@@ -19,7 +19,7 @@ def epoch_scope(group: str) -> str:
 
 def group_of_epoch(scope: Scope) -> str | None:
     """Return the group of an epoch scope, or `None` for any other scope."""
-    return scope[1:] if isinstance(scope, str) and scope.startswith(_PREFIX) else None
+    return scope.removeprefix(_PREFIX) if isinstance(scope, str) and scope.startswith(_PREFIX) else None
 
 
 def wire_scope(scope: Scope) -> Scope:
@@ -29,4 +29,8 @@ def wire_scope(scope: Scope) -> Scope:
 
 def report_order(scope: Scope) -> tuple[int, Scope]:
     """Return a sort key that puts the shared scopes first, and creations before members."""
-    return (0 if isinstance(scope, int) else 1 if group_of_epoch(scope) else 2), scope
+    if isinstance(scope, int):
+        return 0, scope
+    if group_of_epoch(scope):
+        return 1, scope
+    return 2, scope

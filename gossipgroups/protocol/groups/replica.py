@@ -71,6 +71,7 @@ class Replica:
             EvictionHeap(limits.groups),
             EvictionHeap(limits.presences),
         )
+        """The eviction heap for each `KIND` of register."""
         self._group_heaps: dict[str, EvictionHeap] = {}
 
     @property
@@ -122,7 +123,7 @@ class Replica:
             key = register.hash
             nodes[register.node_id] = by_hash[key] = compared[key >> BUCKET_SHIFT][key] = register
             toggle(key)
-        self._heaps[0].add(*registers)
+        self._heaps[NodeRegister.KIND].add(*registers)
         self.changes += len(registers)
 
     def drop(self, register: Register) -> Change | None:
@@ -140,7 +141,8 @@ class Replica:
         """Return the limit that `register` would exceed as a new key, or `None` if it fits."""
         nodes, groups, records = self._heaps
         if isinstance(register, NodeRegister):
-            if len(self.nodes) - self.aside >= nodes.limit:
+            counted = len(self.nodes) - 1 if self.aside else len(self.nodes)
+            if counted >= nodes.limit:
                 return ReachedLimit("nodes", nodes, filter(self._counts, self.nodes.values()))
         elif isinstance(register, GroupRegister):
             if len(self.groups) >= groups.limit:
@@ -190,7 +192,7 @@ class Replica:
         self.aside = False
         register = self.nodes[self.own_id]
         self._toggle_in(register)
-        self._heaps[0].add(register)
+        self._heaps[NodeRegister.KIND].add(register)
 
     def is_own(self, register: Register) -> bool:
         """Return whether `register` describes the local node."""
@@ -209,7 +211,8 @@ class Replica:
         elif kind == GroupRegister.KIND:
             register = self.groups.get(name)
         else:
-            register = self.records.get(name, {}).get(rest[0])
+            (member,) = rest
+            register = self.records.get(name, {}).get(member)
         return register if register is not None and self._counts(register) else None
 
     def _replace(self, old: Register | None, new: Register | None) -> None:

@@ -151,7 +151,8 @@ class Rules:
         groups, limits = self._replica.groups, self._replica.limits
         if len(groups) < limits.reserve_from:
             return []
-        room = max(0, limits.groups - len(groups) - (written not in groups))
+        after_write = len(groups) if written in groups else len(groups) + 1
+        room = max(0, limits.groups - after_write)
         missing = [group for group in CLAIM_GROUPS if group not in groups and group != written]
         return [flipped(self._replica, group) for group in missing[:room]]
 

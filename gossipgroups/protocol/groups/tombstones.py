@@ -131,7 +131,10 @@ class Tombstones:
     @property
     def deadline(self) -> float:
         """The earliest time at which a tombstone can expire, or infinity."""
-        return self._queue[0][0] + self._forget_after if self._queue else inf
+        if not self._queue:
+            return inf
+        since, _ = self._queue[0]
+        return since + self._forget_after
 
     def expired(self, now: float) -> list[Register]:
         """Return the tombstones to garbage-collect now."""

@@ -81,14 +81,19 @@ class GroupAsk:
     """Whether to use `hosted_topic`. Simulation scripts name members freely, and expect the plain topic."""
 
     @property
+    def handler(self) -> Hashable:
+        """Identifies the handler that it is for."""
+        return self.group, self.topic, self.subtopic
+
+    @property
     def path(self) -> tuple[Hashable, ...]:
         """Identifies its handler, shard and key."""
-        return (self.group, self.topic, self.subtopic), self.shard, self.key
+        return self.handler, self.shard, self.key
 
     @property
     def queue(self) -> Hashable:
         """Identifies the calls that are sent in order."""
-        return self.path[:2]
+        return self.handler, self.shard
 
 
 @dataclass(slots=True, eq=False)
@@ -140,7 +145,7 @@ class Link:
         if sum(map(len, queues)) <= SLOTS:
             queues.sort(key=lambda queue: next(iter(queue.values())))
         else:
-            queues.sort(key=lambda queue: self.turns.get(next(iter(queue)).call.path[0], 0))
+            queues.sort(key=lambda queue: self.turns.get(next(iter(queue)).call.handler, 0))
         new = next(self._eligible(queues), None)
         return poll if new is None or (poll is not None and poll.due <= new.due) else new
 
@@ -354,12 +359,13 @@ class Asker:
 
     def _send(self, request: MemberAsk, now: float) -> None:
         call, link = request.call, request.link
-        self._stats.ask_retries += request.is_sent
-        if not request.is_sent:
+        if request.is_sent:
+            self._stats.ask_retries += 1
+        else:
             link.queues[call.queue] = link.queues.pop(call.queue)  # it has had its turn
             link.dequeue(request)
             call.sent.add(request.member)
-            request.number = link.turns[call.path[0]] = self._number = self._number + 1
+            request.number = link.turns[call.handler] = self._number = self._number + 1
             request.slot = next(slot for slot in range(SLOTS) if slot not in link.requests)
             link.requests[request.slot] = request
         request.due = -inf  # no higher number may overtake it

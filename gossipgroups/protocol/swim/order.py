@@ -15,6 +15,7 @@ from __future__ import annotations
 from functools import lru_cache
 from hashlib import blake2b
 from math import floor, gcd, inf
+from typing import NamedTuple
 
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.registers import MAX_COUNTER
@@ -54,6 +55,13 @@ def phase(target: NodeId) -> float:
     return int.from_bytes(target[:4], "big") / 2**32
 
 
+class NextProbe(NamedTuple):
+    """The target of a periodic probe, and its due time in seconds."""
+
+    target: NodeId
+    due: float
+
+
 class ProbeOrder:
     """The probe clock of one node, in periods, and its next probe."""
 
@@ -66,7 +74,7 @@ class ProbeOrder:
         self._begun = -1
         """The round of the last probe."""
         self._version = -1
-        self._next: tuple[NodeId, float] | None = None
+        self._next: NextProbe | None = None
         self._latest = inf
         """Latest time for the next probe, so that adopting a peer's clock cannot postpone it."""
         self._even_at = -inf
@@ -89,10 +97,10 @@ class ProbeOrder:
             self._ahead = ahead
             self._version = -1
             if self._next is not None:
-                self._latest = min(self._latest, self._next[1])
+                self._latest = min(self._latest, self._next.due)
 
-    def next(self, live: LiveSet, now: float) -> tuple[NodeId, float] | None:
-        """Return the next target and its due time in seconds, or `None` if there are no peers."""
+    def next(self, live: LiveSet, now: float) -> NextProbe | None:
+        """Return the next probe, or `None` if there are no peers."""
         if self._version != live.version:
             self._version = live.version
             current, next_round = floor(now / self._period + self._ahead), self._round
@@ -100,7 +108,7 @@ class ProbeOrder:
                 # This round's probe was sent, but the new order may assign another target in the same round.
                 self._round = current
                 self._choose(live)
-                if self._next is not None and self._next[1] > now:
+                if self._next is not None and self._next.due > now:
                     return self._next
             self._round = max(next_round, current)
             self._choose(live)
@@ -128,4 +136,6 @@ class ProbeOrder:
             return
         target = live.ids[(index + skip(self._round, len(live))) % len(live)]
         due = (self._round + phase(target) - self._ahead) * self._period
-        self._next = (target, max(min(due, self._latest), self._even_at - BURST_PERIODS * self._period))
+        self._next = NextProbe(
+            target, max(min(due, self._latest), self._even_at - BURST_PERIODS * self._period)
+        )

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from gossipgroups.protocol.ids import NodeId, Random
 from gossipgroups.protocol.swim.live import LiveSet
+from gossipgroups.protocol.swim.order import NextProbe
 
 
 class ShuffledOrder:
@@ -30,8 +31,8 @@ class ShuffledOrder:
     def sync_clock(self, clock_untrusted: int, now: float) -> None:
         """Ignore a received clock."""
 
-    def next(self, live: LiveSet, now: float) -> tuple[NodeId, float] | None:
-        """Return the next target and its due time in seconds, or `None` if there are no peers."""
+    def next(self, live: LiveSet, now: float) -> NextProbe | None:
+        """Return the next probe, or `None` if there are no peers."""
         if self._due is None:
             self._due = now + self._period * self._random.random()
         while self._pass and self._pass[-1] not in live:
@@ -39,7 +40,7 @@ class ShuffledOrder:
         if not self._pass:
             self._pass = [node_id for node_id in live.ids if node_id != self._me]
             self._random.shuffle(self._pass)
-        return (self._pass[-1], self._due) if self._pass else None
+        return NextProbe(self._pass[-1], self._due) if self._pass else None
 
     def done(self, live: LiveSet, stretch: int, now: float) -> None:
         """Record that a probe started, and schedule the next one `stretch` periods later."""

@@ -116,7 +116,9 @@ class Outbox:
             if packets is None or not packets[-1].has_room(section):
                 remaining -= self.size_of(section)
             else:
-                remaining -= len(section) + ARRAY_GROWTH * (len(packets[-1].sections) == SHORT_ARRAY)
+                remaining -= len(section)
+                if len(packets[-1].sections) == SHORT_ARRAY:
+                    remaining -= ARRAY_GROWTH
             if remaining < 0:
                 self._over_limit[peer] = None
                 return False

@@ -34,7 +34,7 @@ VERSION = 1
 MAX_PATH_BYTES = 103
 """Portable limit on a socket path, in bytes. Linux allows 107, and other systems 103."""
 BACKLOG = 16
-_NAME = re.compile(r"([0-9]{1,10})-[0-9a-f]{8}\.sock")
+_NAME = re.compile(r"(?P<pid>[0-9]{1,10})-[0-9a-f]{8}\.sock")
 
 
 class LocalSocket:
@@ -97,7 +97,7 @@ def list_sockets() -> dict[Path, int]:
         with contextlib.suppress(OSError), os.scandir(trusted_directory()) as files:
             for file in islice(files, MAX_LISTED):
                 if (name := _NAME.fullmatch(file.name)) is not None:
-                    found[Path(file.path)] = int(name[1])
+                    found[Path(file.path)] = int(name["pid"])
     return found
 
 

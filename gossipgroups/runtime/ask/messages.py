@@ -309,11 +309,12 @@ class MessageTable:
         has_started = accepted.thread is not None
         self._messenger.reply(accepted.request, *((GONE, b"") if has_started else accepted.refusal_at_stop))
         if why is not None and has_started and len(backlog.abandoned).bit_count() == 1:
+            topic_name, member_id = accepted.names
             logger.warning(
                 f"abandoning a call of {accepted.log_name}: %(why)s",
                 coordinator=self._handle.settings.name,
-                topic=accepted.names[0],
-                member_id=accepted.names[1],
+                topic=topic_name,
+                member_id=member_id,
                 group_id=accepted.topic.group,
                 why=why,
             )
@@ -336,18 +337,20 @@ class MessageTable:
         if not is_slow and 2 * (accepted.request.expires_at - accepted.refuse_at) < MIN_FAIR_TIME:
             return
         if handler.hosted is not None:  # thousands of members share one count, and leave no entries behind
-            topic = topic._replace(name=handler.hosted[0])
+            shared_name, _ = handler.hosted
+            topic = topic._replace(name=shared_name)
         count, logged_at = self._refusals.get(topic, (0, now))
         count += 1
         # Warn at 1, 2, 4, 8, … so that overload cannot fill the log, and again for a later incident.
         is_due = count.bit_count() == 1 or now - logged_at >= REMINDER_INTERVAL
         self._refusals[topic] = count, now if is_due else logged_at
         if is_due:
+            topic_name, member_id = accepted.names
             logger.warning(
                 f"{accepted.log_name} %(why)s: %(count)d request(s) refused as busy so far",
                 coordinator=self._handle.settings.name,
-                topic=accepted.names[0],
-                member_id=accepted.names[1],
+                topic=topic_name,
+                member_id=member_id,
                 group_id=accepted.topic.group,
                 why=TOO_SLOW if is_slow else NOT_POLLED if self._handle.is_polled else BLOCKED,
                 count=count,
