@@ -69,6 +69,24 @@ def test_operation_completes_when_its_events_are_emitted() -> None:
     assert queue.outcomes() == []
 
 
+@pytest.mark.parametrize("is_deleted_locally", [False, True])
+def test_pending_creation_is_restored_unless_this_node_deleted_the_group(is_deleted_locally):
+    queue = Queue()
+    queue.operations.submit(Create("g"))
+    if is_deleted_locally:
+        queue.operations.submit(Delete("g"))
+
+    def merge(register, now):  # a node reports every change of a group, including its own
+        queue.merge(register)
+        queue.operations.keeper.group_changed(register.group)
+
+    queue.operations.keeper._merge = merge
+    queue.run()
+    merge(GroupRegister("g", 2), 0.0)
+    queue.run()
+    assert queue.state.replica.groups["g"].epoch == (2 if is_deleted_locally else 3)
+
+
 def test_synchronous_probe_result_does_not_block_the_queue() -> None:
     queue = Queue(EXISTS, a_record("g", "a", OTHER))
 

@@ -966,3 +966,14 @@ def test_view_stays_initial_until_the_download_ends(is_downloading) -> None:
     node.started_at = inf if is_downloading else cluster.now
     node.update("g", 5, cluster.now + 0.001)
     assert node["g"].is_initial == is_downloading
+
+
+def test_epoch_scope_has_its_groups_name_in_entries():
+    cluster, creation = Cluster(2), GroupRegister("g", 1)
+    sender, receiver = cluster.nodes
+    entry = sender.entry(sender.track_epoch(creation, 0.0, reopen=True))
+    assert (entry.scope, entry.digest) == ("g", creation.hash)
+    # The entry overtakes the creation, and still counts once that has arrived.
+    assert cluster.deliver([(1, cluster.live[0].digest, entry)]) == [None]
+    scope = receiver.track_epoch(creation, 0.0, reopen=True)
+    assert receiver.close_converged() == [scope]

@@ -474,6 +474,22 @@ def test_continuous_changes_respect_peer_rate_limits() -> None:
     assert settling <= 3 * (seconds / config.settle_pace + 1) + 2 * (seconds / config.settle_retry + 1)
 
 
+@pytest.mark.parametrize("own_rank", [0, 2], ids=["counted", "aside"])
+def test_node_limit_holds_after_the_own_register_is_dropped(own_rank):
+    nodes = sorted(map(a_node, range(3)), key=eviction_priority)
+    own = nodes[own_rank]
+    replica = Replica(Limits(nodes=2), own.node_id)
+    for register in nodes:
+        replica.merge(register)
+    assert replica.aside == (own is nodes[-1])
+    replica.drop(own)
+    assert not replica.aside
+    for number in range(3, 6):
+        replica.merge(a_node(number))
+    assert len(replica.nodes) == 2
+    check_maps(replica)
+
+
 def test_node_over_limit_keeps_own_register_locally() -> None:
     wire = Wire(3, limits=Limits(nodes=2))
     wire.run(10)

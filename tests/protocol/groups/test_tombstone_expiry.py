@@ -162,6 +162,17 @@ def test_flapping_node_does_not_grow_expiry_queue() -> None:
     assert store.forget(10.0 + TTL) == {a_node(1, 1000, Status.DEAD)}
 
 
+def test_oldest_tombstone_expires_first_after_the_queue_is_compacted():
+    store, older = Store(), a_node(2, 0, Status.DEAD)
+    store.learn(DEAD, 100.0)
+    store.learn(older, 100.0, age=50.0)
+    for turn in range(2 * HEAP_SLACK):
+        store.learn(a_node(3, turn, Status.DEAD), 101.0)
+        store.learn(a_node(3, turn + 1), 101.0)
+    assert store.tombstones.deadline == 50.0 + TTL
+    assert store.forget(50.0 + TTL) == {older}
+
+
 @given(st.lists(st.tuples(registers, st.floats(0, 50), st.sampled_from([0.0, 100.0, 300.0])), max_size=30))
 def test_all_tombstones_are_tracked_and_eventually_expire(
     incoming: list[tuple[Register, float, float]],

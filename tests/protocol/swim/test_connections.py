@@ -96,6 +96,35 @@ def test_reconnect_is_immediate_then_backs_off() -> None:
     assert connection.retry_at - now == MAX_BACKOFF, "a flapping connection must not reset the backoff"
 
 
+def close_and_refuse(connections, report):
+    """Report that the only connection opens and closes, and that the reconnect is refused."""
+    for change in (TcpEvent.OPENED, TcpEvent.ENDED, TcpEvent.REFUSED):
+        (attempt,) = connections.wanted
+        report(attempt, change, 0.0)
+
+
+def test_ack_shows_that_a_process_which_refuses_tcp_is_not_gone():
+    me, peer = node(1, 1), node(2, 2)
+    connections = connections_of(me, [me, peer])
+    close_and_refuse(connections, connections.changed)
+    assert connections.shows_gone(peer.node_id)
+    connections.answered(peer.node_id, peer.address, 0.0)
+    assert not connections.shows_gone(peer.node_id)
+    assert not connections.is_any_gone
+
+
+def test_closed_port_after_a_refused_reconnect_is_a_death_at_once():
+    rig, peer = Rig(4, me=2, config=Config.lan()), node(9, 9, host=9)
+    detector = rig.detector
+    rig.learn(peer, 0.0)
+    detector.connections.node_changed(None, peer)
+    detector.connections.answered(peer.node_id, peer.address, 0.0)
+    close_and_refuse(detector.connections, detector.connection_changed)
+    assert rig.state.replica.nodes[peer.node_id].status is Status.ALIVE
+    detector.on_refused(peer.address, 0.0)
+    assert rig.gossiped[-1] == peer.become(Status.DEAD)
+
+
 def test_pings_to_unverified_listener_back_off():
     me, peer = node(1, 1), node(2, 2)
     replica, live = Replica(), LiveSet()
