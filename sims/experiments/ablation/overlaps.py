@@ -5,7 +5,8 @@ from __future__ import annotations
 from itertools import count
 from statistics import fmean
 
-from gossipgroups.protocol.groups.rules import Join, Update
+from gossipgroups.protocol.groups.rules import Join
+from gossipgroups.protocol.ids import CLAIM_GROUPS
 from gossipgroups.protocol.registers import encode_capabilities
 from gossipgroups.testing.latency import Uniform
 from gossipgroups.testing.medium import Line
@@ -18,6 +19,8 @@ from sims.measures.rows import number
 
 UPDATE_RATE = 5.0
 """Updates per member and second."""
+CLAIM_RATE = 150
+"""New claims per second in the whole cluster."""
 COLD_STARTS = 20
 STEP = 0.002
 
@@ -58,20 +61,24 @@ def _start_together(simulation: Simulation, nodes: int) -> float:
     return simulation.now
 
 
-def start_under_updates(nodes: int, seed: int) -> float:
-    """Return the seconds, up to the timeout, that a distant start takes while a member keeps changing."""
-    simulation, loads = Simulation(seed), count()
-    *_, member = preform(simulation, nodes)
+def start_under_claims(nodes: int, seed: int) -> float:
+    """Return the seconds, up to the timeout, that a distant start takes while every node keeps adding claims.
+
+    Updates would not do: they wait for a batch, and the digests match between two batches.
+    """
+    simulation, numbers = Simulation(seed), count()
+    processes = preform(simulation, nodes)
     for index in range(100):  # a state that fits one reply would match the digest in its ack
-        simulation.submit(member, Join(GROUP, str(index), encode_capabilities("x" * 470)))
+        simulation.submit(processes[-1], Join(GROUP, str(index), encode_capabilities("x" * 470)))
     simulation.advance(simulation.config.probe_period)
     simulation.medium.line = Line(latency=Uniform(0.02, 0.04))
 
-    def update() -> None:
-        simulation.submit(member, Update(GROUP, member.node.state.own.name, encode_capabilities(next(loads))))
-        simulation.after(0.005, update)
+    def add_claim() -> None:
+        claim = Join(CLAIM_GROUPS[0], f"claim-{next(numbers)}", NOTHING, create=True)
+        simulation.submit(simulation.random.choice(processes), claim)
+        simulation.after(1 / CLAIM_RATE, add_claim)
 
-    update()
+    add_claim()
     began, new = simulation.now, start_worker(simulation, nodes)
     simulation.advance_until(lambda: new.node.joined, JOIN_TIMEOUT)
     return simulation.now - began

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from statistics import fmean
 
-from gossipgroups.config import PRESETS
+from gossipgroups.config import Config
 from gossipgroups.protocol.groups.rules import Join
 from gossipgroups.testing.latency import Constant
 from gossipgroups.testing.medium import Line
@@ -82,10 +82,13 @@ def join_after_loss(nodes: int, seed: int) -> float:
 
 
 def kill_crowded_host(nodes: int, seed: int) -> float:
-    """Return the seconds until the leaves of three quarters of the nodes, on one host, are reported."""
+    """Return the seconds until three survivors have reported the leaves of the others, on one host.
+
+    The host sends each survivor only six ICMP errors at once, so many survivors would hide its limit.
+    """
     leaves = Leaves()
     simulation = Simulation(seed, watchers=[leaves])
-    survivors = start_nodes(simulation, nodes // 4)
+    survivors = start_nodes(simulation, 3)
     killed = [
         simulation.start(address_of(nodes, BASE_PORT + index), f"worker-{index}", seeds=[address_of(0)])
         for index in range(nodes - len(survivors))
@@ -118,10 +121,10 @@ def stop_together(nodes: int, seed: int) -> float:
     return simulation.now - began
 
 
-def cut_off_quarter(nodes: int, seed: int, preset: str = "lan") -> float:
+def cut_off_quarter(nodes: int, seed: int) -> float:
     """Return the seconds until the small side of a partition has reported all of its leaves."""
     leaves = Leaves()
-    simulation, processes = _cluster(nodes, seed, leaves, preset=preset)
+    simulation, processes = _cluster(nodes, seed, leaves)
     # Without keys, a suspect whose address has not been validated gets more time, which would dominate.
     simulation.advance(5 * simulation.config.probe_period)
     large, small = processes[: -(nodes // 4)], processes[-(nodes // 4) :]
@@ -242,12 +245,14 @@ def wake_in_new_fleet(nodes: int, seed: int) -> float:
 
 def slowest_new_group(nodes: int, seed: int, *, rate: float, seconds: float) -> float:
     """Return the seconds that the slowest join takes while new groups are joined beside a distant node."""
-    return _join_new_groups(nodes, seed, rate, seconds)[0]
+    slowest, _ = _join_new_groups(nodes, seed, rate, seconds)
+    return slowest
 
 
 def traffic_of_new_groups(nodes: int, seed: int, *, rate: float, seconds: float) -> float:
     """Return the kilobytes that each of those joins costs the whole cluster."""
-    return _join_new_groups(nodes, seed, rate, seconds)[1]
+    _, kilobytes = _join_new_groups(nodes, seed, rate, seconds)
+    return kilobytes
 
 
 def _join_new_groups(nodes: int, seed: int, rate: float, seconds: float) -> tuple[float, float]:
@@ -284,11 +289,9 @@ def _join_when_ready(simulation: Simulation, process: Process) -> None:
         simulation.after(0.001, _join_when_ready, simulation, process)
 
 
-def _cluster(
-    nodes: int, seed: int, *watchers: Watcher, preset: str = "lan"
-) -> tuple[Simulation, list[Process]]:
+def _cluster(nodes: int, seed: int, *watchers: Watcher) -> tuple[Simulation, list[Process]]:
     """Return an idle cluster whose nodes are all members of `GROUP`."""
-    simulation = Simulation(seed, PRESETS[preset](), line=Line(latency=LATENCIES[preset]), watchers=watchers)
+    simulation = Simulation(seed, Config.lan(), line=Line(latency=LATENCIES["lan"]), watchers=watchers)
     processes = start_nodes(simulation, nodes)
     join_all(simulation, processes, GROUP)
     _settle(simulation)
