@@ -54,15 +54,17 @@ def join(group):
 def test_every_kind_of_change_converges(do_groups_exist):
     cluster = Cluster()
     simulation, near = cluster.simulation, cluster.near
-    for number in range(60 * do_groups_exist):
+    for number in range(60 if do_groups_exist else 0):
         simulation.submit(near, Create(f"room{number}"))
     make_whole(simulation)
+    began = simulation.now
     cluster.stream(join)
     simulation.advance(1.0)
     for command in (Leave("quiet", near.host), Create("new"), Delete("empty"), join("other"), Settle()):
         # One round trip more than usual, if the gate holds the change.
         assert cluster.converges(near, command, within=3 * ROUND_TRIP), command
-    assert simulation.now > CONFIG.convergence_deadline
+    # The stream must outlast the deadline, or a starved change would not be reported as late.
+    simulation.advance_to(max(simulation.now, began + CONFIG.convergence_deadline + ROUND_TRIP))
     assert all(event.converged for event in cluster.events)
     assert not any(process.node.stats.convergence.late for process in cluster.processes)
     cluster.is_streaming = False
