@@ -22,7 +22,7 @@ def leading_arguments(claims: Collection[Claim], contends: Callable[[Claim], obj
     is_ranked = counts_votes and all(claim.ranks_cohorts for claim in claims)  # until 0.5.0
 
     def order(claim: Claim) -> tuple[bool, bool, tuple[int, ...], Arguments]:
-        lacks_quorum = counts_votes and voters[claim.arguments] <= claim.arguments[1] // 2
+        lacks_quorum = counts_votes and voters[claim.arguments] < claim.arguments.quorum
         rank = (-runners[claim.arguments], -claim.epoch) if is_ranked and claim.running else ()
         return not claim.running, lacks_quorum, rank, claim.arguments
 

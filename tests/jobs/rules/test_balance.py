@@ -7,10 +7,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossipgroups.jobs.rules.balance import Candidate, Tier, assign
-from gossipgroups.jobs.rules.job import MAX_SHARDS
+from gossipgroups.jobs.rules.job import MAX_SHARDS, Arguments
 from gossipgroups.jobs.rules.record import Claim, shards_in
 
-ARGUMENTS = (0, 0, 0, 0)
+ARGUMENTS = Arguments(shards=0)
 
 
 def divide(count, claims):

@@ -2,6 +2,7 @@
 
 import pytest
 
+from gossipgroups.jobs.rules.job import Arguments
 from gossipgroups.jobs.rules.record import Claim
 from gossipgroups.jobs.runtime.writer import ClaimWriter
 
@@ -12,7 +13,7 @@ from gossipgroups.jobs.runtime.writer import ClaimWriter
 def test_start_is_delayed_unless_a_waiting_shard_has_a_new_token(waiting, fence, is_delayed):
     writes = []
     writer = ClaimWriter("claims", "name", writes.append, lambda: None)
-    first = Claim((2, 0, 0), version=1, waiting=0b11, fence=1)
+    first = Claim(Arguments(shards=2), version=1, waiting=0b11, fence=1)
     writer.write(first, 0.0, is_stored=False)
     second = first._replace(version=2, waiting=waiting, running=0b11 ^ waiting, fence=fence)
     writer.write(second, 0.0, is_stored=True)
