@@ -22,8 +22,8 @@ CASES = {
 }
 MUTATIONS = {
     "overlap": ("replaced", Claimant.step, "& local.busy", "& local.busy * (not own.drain)"),
-    "early moves": ("replaced", Claimant._plan_drain, ">= self._full_size", ">= 0"),
-    "late moves": ("replaced", Claimant._plan_drain, ">= self._full_size", ">= inf"),
+    "early moves": ("replaced", Claimant._is_replaced, ">= self._full_size", ">= 0"),
+    "late moves": ("replaced", Claimant._is_replaced, ">= self._full_size", ">= inf"),
     "early ready": ("replaced", Claimant._is_ready, " or self.missing", ""),
     "moves": ("paced", allowed_moves, "other.claim.loading", "0"),
     "drain": ("deadline", LocalJob._follow_drain, "now + seconds.deadline", "inf"),

@@ -1,0 +1,86 @@
+"""Turns the claims of one cohort into the candidates of `balance.assign`, and asks it who gets what.
+
+Every node reaches the same answers from the same claims, so no leader is needed. While an earlier release
+takes part, the rules that it lacks are ignored, so that all nodes still agree.
+"""
+
+from __future__ import annotations
+
+from gossipgroups.jobs.rules.balance import Candidate, Tier, assign, resolve
+from gossipgroups.jobs.rules.record import Participant, union
+from gossipgroups.protocol.ids import NodeId
+
+
+class Division:
+    """The division of `count` shards in a cohort, which is in order of rank.
+
+    `is_mixed` says whether any participant of the job runs 0.3.0.
+    """
+
+    def __init__(self, count: int, cohort: list[Participant], is_mixed: bool) -> None:
+        callers = [other for other in cohort if other.claim.is_candidate]
+        self.cohort = cohort
+        self.is_mixed = is_mixed
+        self.candidates = {other.node_id: _as_candidate(other, is_mixed) for other in callers}
+        self.drains = [other.claim for other in cohort if other.claim.drain]
+        self.draining = union(claim.running for claim in self.drains)
+        """The shards that draining nodes still run. Those nodes are no candidates."""
+        self._count = count
+        self._caps_gains = all(other.claim.caps_gains for other in callers)  # until 0.4.0
+
+    def has_tier(self, tier: Tier) -> bool:
+        """Return whether any candidate is in this tier."""
+        return any(candidate.tier is tier for candidate in self.candidates.values())
+
+    def best_weights(self) -> dict[NodeId, int]:
+        """Return the candidates in the best tier, and their weights."""
+        best_tier = min((one.tier for one in self.candidates.values()), default=Tier.STEADY)
+        return {node_id: one.weight for node_id, one in self.candidates.items() if one.tier is best_tier}
+
+    def targets(self) -> dict[NodeId, int]:
+        """Return the shards that each candidate should run."""
+        candidates = tuple(self.candidates.values())
+        assignment = assign(self._count, candidates, caps_gains=self._caps_gains)
+        if self.draining and self.count_idle(union(assignment)):
+            # The limits leave too little room, so idle shards come before those that a drain still runs.
+            drains = Candidate(self.draining, tier=Tier.SUSPECT)  # a suspect keeps exactly what it holds
+            assignment = assign(self._count, (*candidates, drains), caps_gains=self._caps_gains)[:-1]
+        return dict(zip(self.candidates, assignment, strict=True))
+
+    def count_idle(self, assigned: int) -> int:
+        """Return how many shards are neither among the `assigned` ones nor run by a draining node."""
+        return self._count - (assigned | self.draining).bit_count()
+
+    def target_if_yielding(self, node_id: NodeId) -> int:
+        """Return the shards that a candidate would get if it left its ties to better ranked ones."""
+        index = self._index_of(node_id)
+        return assign(self._count, tuple(self.candidates.values()), index, caps_gains=self._caps_gains)[index]
+
+    def target_if_released(self, node_id: NodeId, shards: int) -> int:
+        """Return the shards that a candidate would get if it did not wait for these."""
+        own = self.candidates[node_id]
+        candidates = self.candidates | {node_id: own._replace(waiting=own.waiting & ~shards)}
+        assignment = assign(self._count, tuple(candidates.values()), caps_gains=self._caps_gains)
+        return assignment[self._index_of(node_id)]
+
+    def held_by(self, node_id: NodeId) -> int:
+        """Return a candidate's shards, without those that it loses in a conflict with another candidate."""
+        return resolve(tuple(self.candidates.values()))[self._index_of(node_id)]
+
+    def _index_of(self, node_id: NodeId) -> int:
+        return list(self.candidates).index(node_id)
+
+
+def _as_candidate(participant: Participant, is_mixed: bool) -> Candidate:
+    claim = participant.claim
+    if is_mixed:  # until 0.3.0
+        return Candidate(claim.running, claim.waiting)
+    if participant.is_suspect or claim.is_unresponsive:
+        tier = Tier.SUSPECT
+    elif claim.penalty:
+        tier = Tier.FAILED
+    elif claim.is_new:
+        tier = Tier.NEW
+    else:
+        tier = Tier.STEADY
+    return Candidate(claim.running, claim.waiting, claim.epoch, tier, claim.weight, claim.limit)
