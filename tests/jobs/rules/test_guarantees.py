@@ -78,7 +78,7 @@ RULES = {
         (check_no_overlap, SHARDS, [Crash("a"), Wait(1), Start("a")]),
     ),
     "lease ends": (
-        (MajorityClaimant._complete, "now + self._majority.lease", "now + 1000"),
+        (MajorityClaimant._draw_ticket, "now + self._majority.lease", "now + 1000"),
         (check_majority, VOTED, [*ISOLATE, Wait(13)]),
     ),
     "new voter waits": (

@@ -131,14 +131,15 @@ def test_model_starts_jobs():
 
 
 PERMISSION, PROMISE = MajorityClaimant._permission, MajorityClaimant._promise
+VOTED_UNTIL = MajorityClaimant._voted_until
 MUTATIONS = {
     "quorum": (
-        PERMISSION,
+        VOTED_UNTIL,
         "ends[self._quorum - 1] if len(ends) >= self._quorum",
         "ends[self._quorum - 2] if len(ends) >= self._quorum - 1",
     ),
     "lease ends": (PERMISSION, "must_stop |= bit", "pass"),
-    "refusals count": (PERMISSION, " and not refused & bit", ""),
+    "refusals count": (VOTED_UNTIL, " and not voter.refused & bit", ""),
     "new voter waits": (PROMISE, "now < self._votes_from", "False"),
     "promise covers the cleanup": (PROMISE, "+ self._promise_time", "+ self._majority.lease"),
     "missing claim releases nothing": (PROMISE, "holder is not None and", "holder is None or"),
