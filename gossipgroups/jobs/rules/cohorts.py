@@ -4,9 +4,20 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Collection
+from typing import NamedTuple
 
 from gossipgroups.jobs.rules.job import Arguments
 from gossipgroups.jobs.rules.record import Claim
+
+
+class _Precedence(NamedTuple):
+    """The criteria for a contending claim, in order of priority. The lowest leads."""
+
+    is_idle: bool
+    lacks_quorum: bool
+    """A cohort that can never get a lease must not block the others."""
+    rank: tuple[int, ...]
+    arguments: Arguments
 
 
 def leading_arguments(claims: Collection[Claim], contends: Callable[[Claim], object]) -> Arguments | None:
@@ -21,10 +32,14 @@ def leading_arguments(claims: Collection[Claim], contends: Callable[[Claim], obj
     counts_votes = not any(claim.is_legacy for claim in claims)  # until 0.3.0
     is_ranked = counts_votes and all(claim.ranks_cohorts for claim in claims)  # until 0.5.0
 
-    def order(claim: Claim) -> tuple[bool, bool, tuple[int, ...], Arguments]:
-        lacks_quorum = counts_votes and voters[claim.arguments] < claim.arguments.quorum
-        rank = (-runners[claim.arguments], -claim.epoch) if is_ranked and claim.running else ()
-        return not claim.running, lacks_quorum, rank, claim.arguments
+    def precedence(claim: Claim) -> _Precedence:
+        is_ranked_run = is_ranked and claim.running
+        return _Precedence(
+            is_idle=not claim.running,
+            lacks_quorum=counts_votes and voters[claim.arguments] < claim.arguments.quorum,
+            rank=(-runners[claim.arguments], -claim.epoch) if is_ranked_run else (),
+            arguments=claim.arguments,
+        )
 
     contenders = [claim for claim in claims if contends(claim) or (is_ranked and claim.running)]
-    return min(contenders, key=order).arguments if contenders else None
+    return min(contenders, key=precedence).arguments if contenders else None
