@@ -27,7 +27,7 @@ MUTATIONS = {
     "early ready": ("replaced", Claimant._is_ready, " or self.missing", ""),
     "moves": ("paced", allowed_moves, "other.claim.loading", "0"),
     "drain": ("deadline", LocalJob._follow_drain, "now + seconds.deadline", "inf"),
-    "ready": ("reweighed", LocalJob.step, "|= is_ready", "= False"),
+    "ready": ("reweighed", LocalJob._update_offers, "|= is_ready", "= False"),
     "balance": ("reweighed", Claimant._describe, "local.weight or ", ""),
     # One shard at a time, as if `max_moves` applied to takeovers.
     "idle": (
