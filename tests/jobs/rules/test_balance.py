@@ -97,6 +97,7 @@ def test_conflict_goes_to_a_running_claim_before_a_better_ranked_waiting_one():
 
 def test_conflict_goes_to_the_highest_epoch():
     assert assign(1, (Candidate(running=1, epoch=4), Candidate(running=1, epoch=5))) == (0, 1)
+    assert assign(1, (Candidate(running=1), Candidate(running=1, epoch=1))) == (0, 1)
 
 
 def test_shares_follow_weights_and_limits():
@@ -117,6 +118,10 @@ def test_steady_candidate_gains_at_most_twice_its_share_while_a_new_one_has_room
     assert shares(60, Candidate(running=2**30 - 1), *new) == [30, 6, 6, 6, 6, 6]
     assert shares(60, Candidate(), *[Candidate(tier=Tier.NEW, limit=1)] * 5) == [55, 1, 1, 1, 1, 1]
     assert shares(60, Candidate(), *[Candidate(tier=Tier.FAILED)] * 5) == [60, 0, 0, 0, 0, 0]
+
+
+def test_gains_are_not_capped_without_a_new_candidate():
+    assert shares(12, Candidate(), *[Candidate(limit=1)] * 3, Candidate(tier=Tier.FAILED)) == [9, 1, 1, 1, 0]
 
 
 def test_suspect_keeps_exactly_what_it_holds():

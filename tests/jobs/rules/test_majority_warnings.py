@@ -46,6 +46,12 @@ def test_late_renewals_are_reported_while_the_lease_still_holds():
     assert owner.claimant.tokens[0] == token
 
 
+def test_fourth_late_renewal_is_reported():
+    owner = Owner()
+    # The first seconds bring only the votes that have already arrived.
+    assert owner.run(LATE + 3, LATE) == [*[False] * (LATE + 2), True]
+
+
 @pytest.mark.parametrize("delay", [PROMPT, None])
 def test_report_ends_with_the_late_renewals(delay):
     owner = Owner()

@@ -1,0 +1,111 @@
+"""When a draining node gives up its shards, stepped by hand."""
+
+import pytest
+
+from gossipgroups import Majority
+from gossipgroups.jobs.rules.claimant import Conditions
+from gossipgroups.jobs.rules.job import DrainTimes, Job
+from gossipgroups.jobs.rules.record import UNQUEUED
+from tests.jobs.rules.stepping import SHARDS, holding, peer, running, suspect
+
+DRAINING = Conditions(is_candidate=False, busy=0b1111, drain_at=30.0)
+
+
+def test_drain_without_a_replacement_queues_a_second_before_its_wait_ends():
+    claimant, _ = running(SHARDS)
+    claimant.step([], DRAINING, 5.0)
+    assert (claimant.claim.drain, claimant.deadline) == (UNQUEUED, 29.0)
+    claimant.step([], DRAINING, 29.0)
+    assert (claimant.claim.drain, claimant.claim.running, claimant.deadline) == (1, 0b1111, 30.0)
+    claimant.step([], DRAINING, 30.0)
+    assert (claimant.claim.drain, claimant.claim.stopping) == (1, 0b1111)
+    claimant.step([], DRAINING._replace(busy=0), 31.0)
+    assert not claimant.claim.claimed
+
+
+def test_drain_ends_its_wait_once_the_replacement_is_stable():
+    claimant, _ = running(SHARDS)
+    claimant.step([peer(SHARDS)], DRAINING, 5.0)
+    assert (claimant.claim.running, claimant.deadline) == (0b1111, 6.0)
+    claimant.step([peer(SHARDS)], DRAINING, 6.0)
+    assert claimant.claim.stopping == 0b1111
+
+
+@pytest.mark.parametrize(
+    "other", [suspect(SHARDS), peer(SHARDS, b"new", is_new=True), peer(SHARDS, b"abstains", refused=0b1111)]
+)
+def test_neither_an_old_peer_nor_an_unproven_one_is_a_replacement(other):
+    old = peer(SHARDS, running=0b0011)
+    claimant, _ = holding(SHARDS, [old])
+    for now in (5.0, 10.0):
+        claimant.step([old, other], DRAINING, now)
+    assert (claimant.claim.running, claimant.claim.drain) == (0b1100, UNQUEUED)
+
+
+def test_drain_does_not_wait_for_a_member_that_left_before_it():
+    claimant, local = running(SHARDS)
+    claimant.step([peer(SHARDS)], local, 2.0)
+    claimant.step([], local, 2.5)
+    for now in (5.0, 6.0):
+        claimant.step([peer(SHARDS)], DRAINING, now)
+    assert claimant.claim.stopping == 0b1111
+
+
+def test_drain_gives_up_its_place_if_the_replacement_disappears():
+    claimant, _ = running(SHARDS)
+    earlier = peer(SHARDS, b"earlier", is_candidate=False, drain=3)
+    claimant.step([earlier, peer(SHARDS)], DRAINING, 5.0)
+    assert claimant.claim.drain == 4
+    claimant.step([earlier], DRAINING, 5.5)
+    assert claimant.claim.drain == UNQUEUED
+
+
+@pytest.mark.parametrize(("max_moves", "at_once", "later"), [(None, 0b1111, 0b1111), (1, 0, 0b1000)])
+def test_drain_with_max_moves_publishes_its_place_before_it_moves(max_moves, at_once, later):
+    claimant, _ = running(SHARDS)
+    local = DRAINING._replace(drain_at=5.0, max_moves=max_moves)
+    claimant.step([peer(SHARDS)], local, 5.0)
+    assert (claimant.claim.drain, claimant.claim.stopping) == (1, at_once)
+    claimant.step([peer(SHARDS)], local, 6.0)
+    assert claimant.claim.stopping == later
+
+
+@pytest.mark.parametrize(
+    ("job", "is_needed"),
+    [(SHARDS, False), (Job("g", b"", 4, min_members=2), True), (Job("g", b"", 4, Majority(3)), True)],
+)
+def test_waiting_drain_is_needed_only_if_the_job_counts_its_callers(job, is_needed):
+    claimant, _ = running(job)
+    claimant.step([], DRAINING, 5.0)
+    assert claimant.is_needed == is_needed
+    claimant.step([], DRAINING, 30.0)
+    assert not claimant.is_needed
+
+
+@pytest.mark.parametrize(
+    ("lead", "ranks_cohorts", "lost"), [(1, True, 1), (0, True, 1), (-1, True, 0), (-1, False, 1)]
+)
+def test_draining_node_wins_a_conflict_only_with_the_later_run(lead, ranks_cohorts, lost):
+    claimant, _ = running(SHARDS)
+    other = peer(SHARDS, running=1, epoch=claimant.claim.epoch + lead, ranks_cohorts=ranks_cohorts)
+    claimant.step([other], DRAINING, 5.0)
+    assert claimant.claim.stopping == lost
+
+
+@pytest.mark.parametrize(("lead", "lost"), [(1, 1), (0, 0)])
+def test_candidate_loses_a_conflict_to_the_later_run_of_a_draining_node(lead, lost):
+    claimant, local = running(SHARDS)
+    other = peer(SHARDS, is_candidate=False, drain=1, running=1, epoch=claimant.claim.epoch + lead)
+    claimant.step([other], local, 5.0)
+    assert claimant.claim.stopping == lost
+
+
+def test_limited_room_goes_to_idle_shards_before_those_of_a_drain():
+    other = peer(SHARDS, is_candidate=False, drain=UNQUEUED, running=0b0011)
+    claimant, _ = holding(Job("g", b"", 4, limit=2), [other])
+    assert (claimant.claim.running, claimant.obstacle) == (0b1100, None)
+
+
+def test_second_drain_can_only_shorten_the_first():
+    assert DrainTimes(wait=5, deadline=20).earliest(DrainTimes(wait=8, deadline=10)) == (5, 10)
+    assert DrainTimes(wait=5, deadline=20).earliest(None) == (5, 20)

@@ -1,0 +1,128 @@
+"""Which shards a candidate gives up, and when, stepped by hand."""
+
+from math import inf
+
+import pytest
+
+from gossipgroups.jobs.rules.claimant import Claimant, NodeConditions
+from gossipgroups.jobs.rules.job import Job
+from tests.jobs.rules.stepping import CANDIDATE, SHARDS, SINGLE, holding, peer, running, suspect
+
+
+def test_each_new_candidate_postpones_the_moves():
+    claimant, local = running(SHARDS)
+    claimant.step([peer(SHARDS)], local, 5.0)
+    for now in (5.5, 6.0):
+        claimant.step([peer(SHARDS), peer(SHARDS, b"later")], local, now)
+    assert (claimant.claim.stopping, claimant.deadline) == (0, 6.5)
+
+
+@pytest.mark.parametrize("other", [suspect(SHARDS), peer(SHARDS, b"new", is_new=True)])
+def test_candidate_outside_the_best_tier_postpones_nothing(other):
+    claimant, local = running(SHARDS)
+    claimant.step([peer(SHARDS)], local, 5.0)
+    claimant.step([peer(SHARDS), other], local, 6.0)
+    assert claimant.claim.stopping == 0b1100
+
+
+def test_only_the_first_of_several_changes_of_weight_postpones_the_moves():
+    claimant, local = holding(SHARDS, [peer(SHARDS, running=0b0011)])
+    for now, weight, stopping in ((5.0, 3, 0), (5.5, 4, 0), (6.0, 3, 0b1000)):
+        claimant.step([peer(SHARDS, running=0b0011, weight=weight)], local, now)
+        assert claimant.claim.stopping == stopping
+
+
+def test_node_without_a_surplus_needs_no_further_step():
+    claimant, local = running(SINGLE)
+    claimant.step([peer(SINGLE)], local, 5.0)
+    assert claimant.deadline == inf
+
+
+def test_node_steps_again_at_once_after_a_start_or_a_release():
+    claimant, local = running(SINGLE)
+    assert claimant.deadline == 1.0
+    claimant.step([], local._replace(is_candidate=False), 5.0)
+    claimant.step([], local._replace(is_candidate=False, busy=0), 6.0)
+    assert (claimant.claim.claimed, claimant.claim.drain, claimant.deadline) == (0, 0, 6.0)
+
+
+@pytest.mark.parametrize(
+    ("job", "fields", "yields"),
+    [
+        (Job("g", b"", 1), {}, True),
+        (Job("g", b"", 1), {"penalty": 1}, False),
+        (Job("g", b"", 1), {"is_legacy": True}, False),
+        (SINGLE, {"is_legacy": True}, True),
+    ],
+)
+def test_ties_stay_beside_a_failed_member_and_those_of_shards_beside_release_0_3_0(job, fields, yields):
+    claimant, local = running(job)
+    for now in (5.0, 6.0):
+        claimant.step([peer(job), peer(job, b"third", **fields)], local._replace(may_yield=True), now)
+    assert claimant.claim.stopping == yields
+
+
+@pytest.mark.parametrize(("loaded", "moved"), [(0b1111, 0b0011), (0b0111, 0b1010)])
+def test_shards_that_still_load_move_first_and_then_the_newest(loaded, moved):
+    claimant, local = holding(SHARDS, [peer(SHARDS, running=0b0011)])
+    for now in (2.0, 2.0, 5.0, 6.0):
+        others = [peer(SHARDS)] if now >= 5.0 else []
+        local = local._replace(converged=claimant.claim.version, busy=0b1111, loaded=loaded)
+        claimant.step(others, local, now)
+    assert claimant.claim.stopping == moved
+
+
+@pytest.mark.parametrize(
+    ("conditions", "moved"), [({}, 0b1000), ({"empty": 0b1000}, 0b1100), ({"loaded": 0b0011}, 0b1100)]
+)
+def test_max_moves_limits_only_shards_that_serve(conditions, moved):
+    claimant, local = running(SHARDS)
+    for now in (5.0, 6.0):
+        claimant.step([peer(SHARDS)], local._replace(max_moves=1, **conditions), now)
+    assert claimant.claim.stopping == moved
+
+
+@pytest.mark.parametrize(("lead", "is_new"), [(1, True), (-1, False)])
+def test_loser_of_a_conflict_is_on_probation_again(lead, is_new):
+    claimant, local = running(SINGLE)
+    for now in (5.0, 5.1):
+        claimant.step([peer(SINGLE, running=1, epoch=claimant.claim.epoch + lead, hold=4)], local, now)
+    assert claimant.claim.is_new == is_new
+
+
+@pytest.mark.parametrize(("job", "is_new"), [(SINGLE, True), (SHARDS, False)])
+def test_suspicion_puts_only_an_idle_node_on_probation(job, is_new):
+    claimant, local = holding(job, [peer(job, running=1)])
+    claimant.step([peer(job, running=1, hold=4)], local._replace(node=NodeConditions(incarnation=1)), 5.0)
+    assert claimant.claim.is_new == is_new
+
+
+def test_run_that_starts_on_an_isolated_node_has_the_lowest_epoch():
+    claimant, _ = holding(SINGLE, [], CANDIDATE._replace(node=NodeConditions(is_minority=True)))
+    assert (claimant.claim.running, claimant.claim.epoch) == (1, 0)
+
+
+def test_takeover_delay_is_reported_only_while_it_keeps_shards_idle():
+    delayed, claimant = NodeConditions(takeover_at=20.0), Claimant(SINGLE, b"own", 1.0, 1, 0.0)
+    claimant.step([peer(SINGLE, is_candidate=False, stopping=1)], CANDIDATE._replace(node=delayed), 5.0)
+    assert claimant.obstacle is None
+    claimant.step([], CANDIDATE._replace(node=delayed), 6.0)
+    assert "takeovers wait" in claimant.obstacle
+    claimant.step([], CANDIDATE._replace(node=delayed), 20.0)
+    assert (claimant.claim.waiting, claimant.obstacle, claimant.deadline) == (1, None, inf)
+
+
+@pytest.mark.parametrize(("weight", "is_reported"), [(1, False), (2, True)])
+def test_weight_that_release_0_3_0_ignores_is_reported(weight, is_reported):
+    claimant, _ = holding(Job("g", b"", 4, weight=weight), [peer(SHARDS, is_legacy=True)])
+    assert ("weight and limit are ignored" in (claimant.obstacle or "")) == is_reported
+
+
+def test_shards_that_limits_leave_idle_are_reported():
+    claimant, _ = holding(Job("g", b"", 4, limit=1), [suspect(SHARDS, running=0b1000)])
+    assert "leave 2 shard(s) idle" in claimant.obstacle
+
+
+def test_node_that_does_not_respond_blames_no_limit():
+    claimant, _ = holding(SHARDS, [], CANDIDATE._replace(is_unresponsive=True))
+    assert (claimant.claim.claimed, claimant.obstacle) == (0, None)
