@@ -121,7 +121,8 @@ def test_steady_candidate_gains_at_most_twice_its_share_while_a_new_one_has_room
 
 
 def test_gains_are_not_capped_without_a_new_candidate():
-    assert shares(12, Candidate(), *[Candidate(limit=1)] * 3, Candidate(tier=Tier.FAILED)) == [9, 1, 1, 1, 0]
+    small = [Candidate(limit=1)] * 8
+    assert shares(40, Candidate(running=2**40 - 1), Candidate(), *small) == [16, 16, *[1] * 8]
 
 
 def test_suspect_keeps_exactly_what_it_holds():

@@ -3,7 +3,7 @@
 import pytest
 
 from gossipgroups import Majority
-from gossipgroups.jobs.rules.claimant import Conditions
+from gossipgroups.jobs.rules.claimant import Claimant, Conditions
 from gossipgroups.jobs.rules.job import DrainTimes, Job
 from gossipgroups.jobs.rules.record import UNQUEUED
 from tests.jobs.rules.stepping import SHARDS, holding, peer, running, suspect
@@ -19,8 +19,19 @@ def test_drain_without_a_replacement_queues_a_second_before_its_wait_ends():
     assert (claimant.claim.drain, claimant.claim.running, claimant.deadline) == (1, 0b1111, 30.0)
     claimant.step([], DRAINING, 30.0)
     assert (claimant.claim.drain, claimant.claim.stopping) == (1, 0b1111)
-    claimant.step([], DRAINING._replace(busy=0), 31.0)
-    assert not claimant.claim.claimed
+
+
+def test_node_that_has_drained_claims_and_reports_nothing():
+    claimant, _ = running(SHARDS)
+    for _ in range(2):
+        claimant.step([], DRAINING._replace(busy=0), 30.0)
+    assert (claimant.claim.claimed, claimant.obstacle) == (0, None)
+
+
+def test_call_that_drains_from_its_start_waits_for_no_replacement():
+    claimant = Claimant(Job("g", b"", 4, Majority(3)), b"own", 1.0, 1, 0.0)
+    claimant.step([], DRAINING._replace(busy=0), 0.0)
+    assert not claimant.is_needed
 
 
 def test_drain_ends_its_wait_once_the_replacement_is_stable():
