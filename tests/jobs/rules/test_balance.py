@@ -95,6 +95,10 @@ def test_conflict_goes_to_a_running_claim_before_a_better_ranked_waiting_one():
     assert divide(1, claims) == [0, 1, 0]
 
 
+def test_waiting_shard_stays_with_its_first_claimant():
+    assert assign(2, (Candidate(), Candidate(waiting=0b01), Candidate(waiting=0b01))) == (0b10, 0b01, 0)
+
+
 def test_conflict_goes_to_the_highest_epoch():
     assert assign(1, (Candidate(running=1, epoch=4), Candidate(running=1, epoch=5))) == (0, 1)
     assert assign(1, (Candidate(running=1), Candidate(running=1, epoch=1))) == (0, 1)

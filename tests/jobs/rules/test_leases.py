@@ -56,6 +56,53 @@ def test_lease_that_would_end_before_its_renewal_starts_nothing(now, tokens):
     assert claimant.tokens.shards == tokens
 
 
+def test_vote_for_an_expired_ticket_is_no_witness_of_the_token():
+    claimant = voter()
+    for _ in range(2):
+        claimant.step([vote(claimant, fence=0)], CANDIDATE, 20.0)
+    outdated = vote(claimant, b"outdated")
+    for now in (24.0, 24.0, 27.0):
+        claimant.step([vote(claimant, fence=0)], CANDIDATE, now)
+    claimant.step([vote(claimant, fence=0), outdated], CANDIDATE, 27.0)
+    assert (claimant.claim.running, claimant.tokens.shards) == (0, 0b11)
+
+
+def test_waiting_shard_gets_a_new_token_after_a_gap_in_its_lease():
+    claimant = voter()
+    for _ in range(2):
+        claimant.step([vote(claimant, fence=0)], CANDIDATE, 20.0)
+    token = claimant.tokens[0].value
+    claimant.step([vote(claimant, fence=0)], CANDIDATE, 24.0)
+    claimant.step([vote(claimant)], CANDIDATE, 26.0)
+    assert (claimant.claim.running, claimant.tokens[0].value) == (0, token + 1)
+
+
+def test_new_claim_draws_a_ticket_without_waiting_for_the_renewal():
+    claimant = voter()
+    claimant.step([peer(VOTED, running=0b10)], CANDIDATE, 20.0)
+    ticket = claimant.claim.ticket
+    claimant.step([], CANDIDATE, 20.5)
+    assert claimant.claim.waiting == 0b11
+    assert claimant.claim.ticket != ticket
+
+
+def test_vote_from_before_a_shard_was_claimed_is_no_witness_of_its_token():
+    claimant = voter()
+    claimant.step([peer(VOTED, running=0b10)], CANDIDATE, 20.0)
+    early = claimant.claim.ticket
+    for _ in range(5):
+        claimant.step([vote(claimant, b"a", fence=0), vote(claimant, b"b", votes=early)], CANDIDATE, 20.5)
+    assert (claimant.claim.running, claimant.tokens.shards) == (0b01, 0b11)
+
+
+def test_later_claim_releases_only_the_shards_that_it_lacks():
+    claimant, local = voter(), Conditions(is_candidate=False)
+    claimant.step([peer(VOTED, b"first", running=0b11, ticket=b"1" * 8, version=5)], local, 20.0)
+    rival = peer(VOTED, b"rival", waiting=0b11, ticket=b"2" * 8)
+    claimant.step([rival, peer(VOTED, b"first", stopping=0b10, version=6)], local, 21.0)
+    assert claimant.claim.refused == 0b10
+
+
 def test_vote_gives_no_lease_on_a_refused_shard():
     claimant = voter()
     for _ in range(4):

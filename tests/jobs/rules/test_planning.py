@@ -97,6 +97,15 @@ def test_suspicion_puts_only_an_idle_node_on_probation(job, is_new):
     assert claimant.claim.is_new == is_new
 
 
+@pytest.mark.parametrize(("job", "hold"), [(SINGLE, 0), (SHARDS, 1)])
+def test_only_a_node_that_runs_shards_publishes_its_hold(job, hold):
+    owner = peer(job, running=1)
+    claimant, local = holding(job, [owner])
+    claimant.step([owner, peer(job, b"brief")], local, 2.0)
+    claimant.step([owner], local, 2.5)
+    assert claimant.claim.hold == hold
+
+
 def test_run_that_starts_on_an_isolated_node_has_the_lowest_epoch():
     claimant, _ = holding(SINGLE, [], CANDIDATE._replace(node=NodeConditions(is_minority=True)))
     assert (claimant.claim.running, claimant.claim.epoch) == (1, 0)

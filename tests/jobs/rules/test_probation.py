@@ -73,7 +73,12 @@ def test_candidates_that_arrived_together_are_one_incident():
     probation = step(Probation(), 0.0, peer(SHARDS, b"a"), peer(SHARDS, b"b"))
     step(probation, 1.0, peer(SHARDS, b"b"))
     assert step(probation, 2.0).hold == 1
-    assert visit(probation, 2.0, 3.0) == 4
+
+
+def test_candidate_that_replaces_a_lost_one_is_another_incident():
+    probation = step(Probation(), 0.0, peer(SHARDS, b"a"))
+    step(probation, 1.0, peer(SHARDS, b"b"))
+    assert step(probation, 2.0).hold == 4
 
 
 def test_hold_is_forgotten_after_ten_quiet_minutes():

@@ -38,6 +38,12 @@ def test_returning_or_new_members_end_the_delay():
     assert delay.ends_at(members=3, silent=0, now=2.0) == -inf
 
 
+def test_arrivals_alone_cause_no_delay():
+    delay = TakeoverDelay(1.0)
+    delay.members_changed(lost=1, arrived=3, now=0.0)
+    assert delay.ends_at(members=5, silent=4, now=0.0) == -inf
+
+
 def test_losses_far_apart_do_not_add_up():
     delay = TakeoverDelay(1.0)
     for members in (3, 2, 1):
