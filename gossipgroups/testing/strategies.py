@@ -20,7 +20,7 @@ from functools import partial
 from itertools import product
 from random import Random
 
-from hypothesis import Phase, settings
+from hypothesis import HealthCheck, Phase, settings
 from hypothesis import strategies as st
 
 from gossipgroups.errors import InvalidValue, shortened
@@ -47,6 +47,8 @@ FIRST_WAITS = ((0, 1), (0, 10))
 """Ranges of the delay before the first step, which would otherwise meet the program's timers in one phase."""
 DRAIN_WAITS = ((0, 1), (0, 0.1))
 """Ranges of the time for which a host drains before its machine is lost."""
+HANG_WAITS = ((5, 1), (1, 10))
+"""Ranges of the time for which a program hangs before its machine reboots."""
 FAULTS: tuple[type[Step], ...] = (Crash, Stop, Partition, Cut, Pause, BadLines)
 """The default fault types for `schedules`."""
 ALL_FAULTS: tuple[type[Step], ...] = (*FAULTS, Busy)
@@ -61,13 +63,18 @@ PATIENT: settings
 """Settings for tests that play schedules: `@settings(PATIENT, max_examples=200)`.
 
 They disable the deadline, which a schedule would exceed, and the explain phase, whose line tracing makes runs
-five times slower."""
+five times slower. They allow filters that reject most schedules, because drawing one costs far less than
+playing it."""
 
 
 def __getattr__(name: str) -> settings:
     if name != "PATIENT":  # created on use, because a profile may be loaded after this module
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    return settings(deadline=None, phases=tuple(phase for phase in Phase if phase is not Phase.explain))
+    return settings(
+        deadline=None,
+        phases=tuple(phase for phase in Phase if phase is not Phase.explain),
+        suppress_health_check=[*settings().suppress_health_check, HealthCheck.filter_too_much],
+    )
 
 
 @dataclass(slots=True)
@@ -102,7 +109,9 @@ def schedules(
     targets = [host for host in hosts if host not in spare]
     kinds: list[_Kind] = [partial(_draw_fault, kind, targets, hosts) for kind in ALL_FAULTS if kind in faults]
     if also is not None:
-        kinds.append(lambda draw, rng: draw(also))
+        kinds += [partial(_draw_custom, alternative) for alternative in _alternatives_of(also)]
+    if not kinds:
+        raise InvalidValue(f"'also' must be able to draw a step if there are no faults, got {also!r}")
     return _schedules(tuple(hosts), kinds, _patterns(faults, targets), most)
 
 
@@ -190,6 +199,11 @@ def _patterns(faults: Collection[type[Step]], targets: Sequence[str]) -> list[_P
         host = rng.choice(targets)
         return [BadLines(latency=0.3), *_draw_wait(rng, WAITS), Crash(host)]
 
+    def hang_and_reboot(rng: Random) -> list[Step]:
+        # The hung program's kernel accepts requests, which then get neither a reply nor a reset.
+        host = rng.choice(targets)
+        return [Busy(host), *_draw_wait(rng, HANG_WAITS), Crash(host, silent=True), Start(host)]
+
     patterns: list[_Pattern] = []
     if exits and len(set(targets)) > 1:
         patterns.append(restart_together)
@@ -197,6 +211,8 @@ def _patterns(faults: Collection[type[Step]], targets: Sequence[str]) -> list[_P
         patterns.append(lose_while_draining)
     if BadLines in faults and Crash in faults:
         patterns.append(crash_during_a_transfer)
+    if Busy in faults and Crash in faults:
+        patterns.append(hang_and_reboot)
     return patterns
 
 
@@ -218,13 +234,24 @@ def _validate(hosts: object, faults: object, spare: Collection[str], also: objec
         )
 
 
+def _alternatives_of(also: st.SearchStrategy[Step]) -> list[st.SearchStrategy[Step]]:
+    """Split a `one_of`, so that each of its steps is as frequent as a type of fault."""
+    # The attribute is not documented. Without it, the custom steps are only rarer.
+    return [each for each in getattr(also, "branches", [also]) if not each.is_empty]
+
+
+def _draw_custom(strategy: st.SearchStrategy[Step], draw: st.DrawFn, rng: Random) -> Step:
+    return draw(strategy)
+
+
 def _draw_fault(
     kind: type[Step], targets: Sequence[str], hosts: Sequence[str], draw: st.DrawFn, rng: Random
 ) -> Step:
     if kind is Partition:
         # A bitmask selects the hosts on one side.
         full_mask = 2 ** len(targets) - 1
-        mask = rng.randint(1, max(1, full_mask - (len(targets) == len(hosts))))
+        largest_mask = full_mask - 1 if len(targets) == len(hosts) else full_mask  # some host must remain
+        mask = rng.randint(1, max(1, largest_mask))
         return Partition(frozenset(host for bit, host in enumerate(targets) if mask >> bit & 1))
     if kind is Cut:
         pairs = [(source, target) for source in targets for target in hosts if source != target]

@@ -5,8 +5,9 @@ from functools import cache
 
 import pytest
 from hypothesis import find, given, seed, settings
+from hypothesis import strategies as st
 
-from gossipgroups.testing import BadLines, Crash, Pause, Start, Stop, Wait
+from gossipgroups.testing import BadLines, Busy, Crash, Pause, Start, Stop, Wait
 from gossipgroups.testing.strategies import FAULTS, PATIENT, schedules
 
 pytestmark = pytest.mark.usefixtures("untraced")
@@ -87,6 +88,23 @@ def test_patterns_respect_the_arguments(options):
         for fault in faults:
             assert isinstance(fault, options.get("faults", FAULTS))
             assert getattr(fault, "host", None) not in options.get("spare", ())
+
+
+def test_busy_host_reboots_in_many_schedules():
+    def reboots_while_busy(schedule):
+        steps = [step for step in schedule.steps if not isinstance(step, Wait)]
+        return any(steps[:3] == [Busy(host), Crash(host, silent=True), Start(host)] for host in HOSTS)
+
+    assert sum(map(reboots_while_busy, search(0, faults=(Crash, Busy)))) >= 5
+
+
+def test_each_alternative_of_also_weighs_as_much_as_a_fault():
+    def share_of_custom_steps(also):
+        played = search(0, faults=(Pause,), also=also, most=1)
+        return sum(any(isinstance(step, Stop) for step in each.steps) for each in played) / len(played)
+
+    assert share_of_custom_steps(st.nothing()) == 0
+    assert share_of_custom_steps(st.one_of([st.just(Stop(str(number))) for number in range(9)])) > 0.7
 
 
 def test_failure_that_needs_no_fault_shrinks_to_no_step():
