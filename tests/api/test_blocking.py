@@ -528,6 +528,8 @@ def test_inherited_stream_refuses_even_its_buffered_events(monkeypatch: pytest.M
             as_if_forked.setattr(one._handle, "_process", os.getpid() + 1)
             with pytest.raises(gg.CoordinatorClosed, match="does not run in its fork"):
                 next(stream)
+            with pytest.raises(gg.CoordinatorClosed, match="does not run in its fork"):
+                stream.__anext__().send(None)
         assert isinstance(next(stream), gg.GroupCreated)
 
 
