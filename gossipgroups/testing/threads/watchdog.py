@@ -7,7 +7,7 @@ import signal
 import threading
 import time
 import traceback
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from types import FrameType
 
 import trio
@@ -36,23 +36,25 @@ class _Sample:
 
 def watch(run: VirtualTime, trio_thread: int) -> None:
     """Check the progress of a simulation until it is closed. This runs in a real thread."""
-    sample = _Sample(virtual_time=run.now(), cpu_time=time.process_time())
+    previous = _Sample(virtual_time=run.now(), cpu_time=time.process_time())
     stalled = 0.0
     while not run.closed.wait(interval := turns.STALL_TIMEOUT / 10):
-        previous, sample = sample, _take_sample(run, trio_thread)
+        sample = _take_sample(run, trio_thread)
         is_stalled = _stands_still(run, previous, sample)
         cpu_used = sample.cpu_time - previous.cpu_time
-        del previous  # its frame would keep a program's locals alive
-        if not is_stalled or _is_stopped_in_debugger(sample.frame):
-            stalled = 0.0
-            continue
         # Count CPU time unless the process is blocked, so that a loaded machine changes nothing.
         is_blocked = cpu_used <= IDLE_LOAD * interval
-        stalled += interval if is_blocked else cpu_used
+        if not is_stalled or _is_stopped_in_debugger(sample.frame):
+            stalled = 0.0
+        else:
+            stalled += interval if is_blocked else cpu_used
         if stalled >= turns.STALL_TIMEOUT:
             if not run.groups:
                 stalled = 0.0
             _break_stall(run, trio_thread, sample, is_blocked=is_blocked)
+        # The frame would keep a program's locals alive, and finalise them outside their turn.
+        previous = replace(sample, frame=None)
+        del sample
 
 
 def _take_sample(run: VirtualTime, trio_thread: int) -> _Sample:
