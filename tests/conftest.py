@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import logging
 import os
 import random
@@ -30,6 +31,9 @@ settings.register_profile(
 )
 settings.register_profile("ci", settings.get_profile("random"), derandomize=True, database=None)
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "ci"))
+
+# Full collections of all the imported test modules would otherwise take a twentieth of the time.
+gc.set_threshold(20_000)
 
 SEED_SHIFT = os.environ.get("GOSSIPGROUPS_SEED_SHIFT")
 _seed_generator = random.Random.__init__
