@@ -18,7 +18,7 @@ from tests.support.waiting import LIMIT, wait_until
 pytestmark = pytest.mark.usefixtures("own_runtime_directory")
 
 README = blocks_of(ROOT / "README.md")
-PROGRAM, SHARDS = [block.code for block in README if block.language == "python"]
+PROGRAM, _, SHARDS = [block.code for block in README if block.language == "python"]
 
 
 def sessions_of(blocks):
