@@ -1,22 +1,32 @@
 """Chooses the key to encrypt with, so that a rotation step that reaches hosts late cuts none of them off.
 
-`KeyChoice._select` takes the first of these cases that applies. All live peers accept a *shared* key.
+The *first key* is the first in the configured ring, and the *current key* is the one in use. A key is
+*shared* if all live peers accept it. `plain` is the pseudo-key for unencrypted traffic.
 
-1. A shared key that a peer needs in order to join or to leave.
-2. The ring's first shared key. `plain` counts only if it is in use, or is the ring's first key.
-3. No key qualifies, so some host must be cut off. If most live nodes lack the ring's first key, the node
-   keeps its current key, as long as the ring has it.
-4. The ring's first key, so that only the hosts that are behind are lost.
+If the application has forced a key, the node uses that key and nothing here applies. Otherwise,
+`KeyChoice._select` takes the first of these cases that applies:
+
+1. A shared key that is *needed* by a peer that is not live (see below).
+2. The earliest shared key in the ring. `plain` counts only if it is the current key or the first key.
+3. The current key, if the ring still has it and most live nodes lack the first key. No shared key qualifies,
+   so some host must be cut off.
+4. The first key, so that only the hosts that are behind are lost.
 
 The accepted keys are always exactly the ring's, so no peer can delay a revocation.
 
-A starting node knows nothing about its seeds' keys, and a peer that was declared dead may lack the current
-one. `KeyTrials` therefore repeats pings to them under the other keys, and a peer that replies counts as live
-for long enough to join. So does a peer that keeps contacting a node that is alone, such as a restarted seed.
+A peer that is not live has no say in which keys are shared, but makes one key needed for `CONTACT_SECONDS`:
 
-A process that starts with only the first key could not read a node that still delays its switch. A peer that
-is not live and sends under the first key is therefore answered under it, if that peer and the nodes that
-accept the key would be a majority. Once the peer has joined, its register shows what it accepts.
+- The key of its reply to a ping under every key (`on_reply`), so that it can join or return.
+- The key with which it keeps contacting a node that is alone, such as a restarted seed (`on_stranger`).
+- The current key, if the peer was delaying this node's switch when it left or died (`node_changed`).
+
+Two kinds of datagram do not use the chosen key:
+
+- A starting node knows nothing about its seeds' keys, and a peer that was declared dead may lack the current
+  key. `KeyTrials` therefore repeats pings to them under the other keys.
+- A process that starts with only the first key could not read a node that still delays its switch. A peer
+  that is not live and sends under the first key is therefore answered under it (`on_datagram`), unless that
+  key is `plain` or most live nodes lack it. Once the peer has joined, its register shows what it accepts.
 """
 
 from __future__ import annotations
@@ -29,14 +39,18 @@ from gossipgroups.protocol.registers import NodeRegister
 from gossipgroups.protocol.state import State
 
 CONTACT_SECONDS = 10.0
-"""How long a peer that is not live counts after its reply or its departure."""
+"""How long a key stays needed after the peer's reply or departure."""
 STRANGER_SECONDS = 6.0
-"""How long an unknown peer must have been heard. A start with outdated keys fails sooner by default."""
+"""How long after a node that is alone first hears a peer, that peer can make its key needed.
+
+A start with outdated keys fails sooner by default, and so does not change the key.
+"""
 MAX_STRANGERS = 64
+"""Bounds both the peers that were heard while alone, and `KeyChoice.first_key_users`."""
 
 
 class _NeededKey(NamedTuple):
-    """The key of a peer that counts although it is not live, and until when it counts."""
+    """The key that a peer needs while it is not live, and when that need expires."""
 
     key_id: str
     until: float
@@ -55,7 +69,7 @@ class KeyChoice:
         """Whether the node must call `choose` at the end of the turn."""
         self._needed: dict[NodeId, _NeededKey] = {}
         self._strangers: dict[NodeId, float] = {}
-        """When each was first heard."""
+        """When each peer was first heard while this node was alone."""
         self._current = ""
         """The id of the key that was last chosen."""
         self._first_key_lead = 0
@@ -84,7 +98,8 @@ class KeyChoice:
 
     def on_reply(self, sender: NodeId, key_id: str, now: float, *, is_starting: bool) -> None:
         """Note the key of a reply to a ping that was sent under every key."""
-        # A new process with outdated keys must not undo a switch, and anyone can forge plaintext.
+        # Once this node has started, a new process with outdated keys must not undo a switch. Nor must
+        # plaintext, which anyone can forge.
         is_returning = sender in self._state.replica.nodes and key_id != PLAIN.id
         if self.preferred is not None and (is_starting or is_returning):
             self._needed[sender] = _NeededKey(key_id, now + CONTACT_SECONDS)
@@ -96,7 +111,7 @@ class KeyChoice:
         if self.preferred is None or not self.delays_switch or key_id != self.preferred.ids[0]:
             return
         if sender in self._state.live:
-            return  # it accepts the current key, or this node would not use that
+            return  # its register shows which keys it accepts, and `choose` takes them into account
         if key_id == PLAIN.id:
             return  # anyone can send plaintext, which must not end encryption
         if self._first_key_lead < 0:
@@ -115,7 +130,7 @@ class KeyChoice:
             self.is_outdated = True
 
     def choose(self, ring: KeyRing, current: str, now: float) -> KeyRing:
-        """Return `ring`, with the key to use first. `current` is the key that is in use."""
+        """Return the configured `ring` with the chosen key moved to the front. `current` is in use now."""
         self._expire_needed_keys(now)
         self.is_outdated = bool(self._needed)  # choose again in every turn until they have expired
         peers = self._live_peers()
@@ -152,7 +167,7 @@ class KeyChoice:
             if key_id != PLAIN.id or key_id in (current, first):
                 return key_id
         if self._first_key_lead < 0 and current in ring.ids:
-            return current  # a host that has removed it is ahead of most, and is lost alone
+            return current  # this loses only the hosts that are ahead of most, and have removed that key
         # Keeping the current key would cut off each host that completes the rotation, one after another.
         return first
 

@@ -33,9 +33,10 @@ class _RoundAck(NamedTuple):
 
 
 class Sources:
-    """The random peer that supplies the bulk of a long download, because the seeds cannot serve a deployment.
+    """The random peer that supplies the bulk of a long download.
 
-    It never completes the join. It may lack part of the state, or be another process at a known address.
+    The seeds alone cannot serve all the nodes that a large deployment starts. The peer never completes the
+    join, because it may lack part of the state, or be another process at a known address.
     """
 
     def __init__(self) -> None:

@@ -20,7 +20,7 @@ class Phase(Enum):
     NEW = auto()
     """It has had no seeds yet, and behaves like the first node of a cluster."""
     STARTING = auto()
-    """It waits for a seed to reply, or to confirm that it has the whole state."""
+    """It waits for a seed without hiding: before the first cookie, and again when the hiding has ended."""
     GREETING = auto()
     """It has asked for the state and offered its register, which the seed ignores if the state is large."""
     DOWNLOADING = auto()
@@ -43,11 +43,12 @@ class Input(Enum):
     """A seed has replied to a node that knows no other node."""
     STATE_ARRIVED = auto()
     DOWNLOAD_ENDED = auto()
+    """Little enough is left to download for the node to announce itself. It has not caught up yet."""
     ACK_RECEIVED = auto()
     EXPOSED = auto()
     """A peer's round of convergence includes this node, or it has to announce its leave."""
     WAIT_ENDED = auto()
-    """The coordinator has opened, or no seed has any state to wait for."""
+    """The coordinator has opened, or `SeedWait` has given up on the seeds."""
     CAUGHT_UP = auto()
 
 
@@ -56,7 +57,7 @@ HIDDEN = frozenset((Phase.GREETING, Phase.DOWNLOADING, Phase.ANNOUNCING))
 STARTING = HIDDEN | {Phase.STARTING}
 """The node marks its acks with `Joining`."""
 FETCHING = STARTING | {Phase.MERGING}
-"""The node accepts old registers without verifying them, and does not count new nodes as churn."""
+"""The node verifies only `DOUBTFUL` registers (`hearsay.py`), and does not count new nodes as churn."""
 WAITING = STARTING | {Phase.NEW}
 """An ack that is marked with `Joining` cannot complete the node's own join."""
 
