@@ -11,6 +11,7 @@ import pytest
 import trio
 
 import gossipgroups as gg
+from gossipgroups.protocol.joining.contacts import Contacts
 from gossipgroups.protocol.node import Node
 from gossipgroups.testing import Line, SimulatedNetwork
 
@@ -189,6 +190,21 @@ async def test_unfinished_download_is_not_reported_as_a_missing_seed(
         assert not site.ready
     assert "still waiting for the cluster's state" in caplog.text
     assert "still waiting for a seed" not in caplog.text
+
+
+async def test_seed_that_opens_with_part_of_the_state_warns(autojump_clock, caplog, monkeypatch):
+    """Records arrive without any ack, and then their sender is lost."""
+    monkeypatch.setattr(Contacts, "on_ack", lambda *_: None)
+
+    async def lose_the_seed():
+        await trio.sleep(1)
+        site.network.partition(["seed"])
+
+    async with open_site() as site, gg.open_coordinator("seed", bind="seed:7946", seeds=()) as seed:
+        await seed.create_group("g")
+        site.nursery.start_soon(lose_the_seed)
+        async with gg.open_coordinator("b", bind="b:7946", seeds=["seed", "b"]):
+            assert "starting with incomplete membership" in caplog.text
 
 
 @pytest.mark.parametrize("members", [10, 20, 40])

@@ -248,6 +248,31 @@ async def test_waiting_seed_names_the_key_and_joins_once_it_has_it(open_cluster,
         assert cluster.state("one") == ({B}, {3})
 
 
+async def test_waiting_node_that_becomes_a_seed_forms_no_cluster_with_outdated_keys(
+    open_cluster, autojump_clock, caplog
+):
+    is_ready, seeds = trio.Event(), ["four"]
+
+    async def program(path):
+        url = f"gossip://?bind=0.0.0.0:7946&keys={path}"
+        async with gg.get_coordinator(url, "three", seeds=lambda: seeds, on_ready=set_ready):
+            await asyncio.Event().wait()
+
+    async def set_ready(coordinator):
+        is_ready.set()
+
+    async with open_cluster("ba", "ba") as cluster:
+        cluster.nursery.start_soon(cluster.network.run_asyncio, "three", program, cluster.write("three", "a"))
+        await trio.sleep(20)
+        seeds.extend(HOSTS[:3])
+        await trio.sleep(100)
+        assert not is_ready.is_set()
+        assert f"answers with key {B}, which it lacks" in caplog.text
+        cluster.write("three", "ba")
+        await trio.sleep(15)
+        assert is_ready.is_set()
+
+
 async def test_replayed_reply_does_not_keep_a_seed_from_starting(open_cluster, autojump_clock):
     async with open_cluster("ba") as cluster:
         udp, sent = cluster.network._udp, []
