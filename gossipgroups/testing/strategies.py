@@ -107,12 +107,19 @@ def schedules(
     """
     _validate(hosts, faults, spare, also)
     targets = [host for host in hosts if host not in spare]
-    kinds: list[_Kind] = [partial(_draw_fault, kind, targets, hosts) for kind in ALL_FAULTS if kind in faults]
-    if also is not None:
-        kinds += [partial(_draw_custom, alternative) for alternative in _alternatives_of(also)]
-    if not kinds:
-        raise InvalidValue(f"'also' must be able to draw a step if there are no faults, got {also!r}")
-    return _schedules(tuple(hosts), kinds, _patterns(faults, targets), most)
+
+    def build() -> st.SearchStrategy[Schedule]:
+        kinds: list[_Kind] = [
+            partial(_draw_fault, kind, targets, hosts) for kind in ALL_FAULTS if kind in faults
+        ]
+        if also is not None:
+            kinds += [partial(_draw_custom, alternative) for alternative in _alternatives_of(also)]
+        if not kinds:
+            raise InvalidValue(f"'also' must be able to draw a step if there are no faults, got {also!r}")
+        return _schedules(tuple(hosts), kinds, _patterns(faults, targets), most)
+
+    # `also` may refer to names that are defined later.
+    return build() if also is None else st.deferred(build)
 
 
 _Kind = Callable[[st.DrawFn, Random], Step]

@@ -107,6 +107,12 @@ def test_each_alternative_of_also_weighs_as_much_as_a_fault():
     assert share_of_custom_steps(st.one_of([st.just(Stop(str(number))) for number in range(9)])) > 0.7
 
 
+def test_also_may_refer_to_a_later_definition():
+    strategy = schedules(HOSTS, faults=(), also=st.deferred(lambda: later))
+    later = st.just(Stop("alpha"))
+    assert Stop("alpha") in find(strategy, lambda schedule: bool(schedule.steps[1:])).steps
+
+
 def test_failure_that_needs_no_fault_shrinks_to_no_step():
     found = find(schedules(HOSTS), lambda schedule: schedule.seed > 100, random=random.Random(0))
     assert (found.steps, found.seed) == ((), 101)
