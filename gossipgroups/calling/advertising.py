@@ -43,14 +43,14 @@ async def advertised(
         await sleep(START_CHECK_INTERVAL)
     # Unlike `leave_group`, the end of a membership never removes another process that holds the id.
     membership = coordinator.membership(group, capabilities, member_id=member_id)
+    has_joined = False
     try:
         async with membership:
-            try:
-                yield
-            finally:
-                if membership.reason is not None:
-                    _leave_if_rejoined(coordinator, group, member_id)
+            has_joined = True
+            yield
     finally:
+        if has_joined:
+            _leave_if_rejoined(coordinator, group, member_id)
         with shielded():
             await _wait_for_callers(coordinator, group)
 

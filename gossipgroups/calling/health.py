@@ -37,7 +37,10 @@ class Failure(NamedTuple):
 
 def describe_error(error: BaseException) -> str:
     """Return an exception's class and message as one short line."""
-    text = " ".join(str(error)[:MAX_REASON].split()).rstrip(".")
+    try:
+        text = " ".join(str(error)[:MAX_REASON].split()).rstrip(".")
+    except Exception:  # the application's `__str__` must not replace its error
+        text = ""
     return f"{type(error).__name__}: {text}" if text else type(error).__name__
 
 

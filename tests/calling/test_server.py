@@ -126,8 +126,8 @@ async def test_port_closes_after_the_leave_unless_a_session_may_need_answers(wor
 async def test_block_that_paused_its_membership_still_leaves(world, member_id):
     async def program(coordinator):
         async with advertised(coordinator, GROUP, {"port": 1}, member_id):
-            await coordinator.leave_group(GROUP, member_id)
-            await coordinator.join_group(GROUP, {"port": 1}, member_id=member_id)
+            coordinator.leave_group(GROUP, member_id)
+            coordinator.join_group(GROUP, {"port": 1}, member_id=member_id)
         return await coordinator.get_members(GROUP)
 
     assert not await world.call(program)
