@@ -265,7 +265,7 @@ class DatagramFilter:
         is_start = self._belongs_to_start(arrival, now)
         is_genuine = self._is_original(arrival) or self._has_moved(arrival, now)
         if not (is_genuine or is_start or self._follows_start(arrival, now)):
-            raise BadPacket(self._turn_away(arrival, now))
+            raise self._turn_away(arrival, now)
         sender, source = self.record_number(arrival.message), arrival.source
         if is_start:
             sender.start_address, sender.start_ends = source, now + START_LINGER
@@ -337,20 +337,20 @@ class DatagramFilter:
         is_repair = any(isinstance(section, Buckets | Hashes | Repair | Want) for section in message.sections)
         return is_repair or self._answers.is_answer(message)
 
-    def _turn_away(self, arrival: _Arrival, now: float) -> str:
-        """Give the sender of a rejected datagram the means to prove itself, and return the drop reason."""
+    def _turn_away(self, arrival: _Arrival, now: float) -> BadPacket:
+        """Give the sender of a rejected datagram the means to prove itself, and return the error to raise."""
         message = arrival.message
         if arrival.registered is None:
             self._send_cookie(Peer(message.sender, arrival.source), message, arrival.size, now)
-            return ELSEWHERE
+            return BadPacket(ELSEWHERE)
         if self._is_greeting(arrival):
             # The sender pinged an alias before it knew this node, and gossip has overtaken its greeting.
             # A clone's greeting would look the same, but its other datagrams reveal it.
             self._reply_to_possible_clone(message, arrival.registered, validated=None, now=now)
-            return UNPROVED
+            return BadPacket(UNPROVED)
         if arrival.new_address is None:  # otherwise `_has_moved` has begun its checks
             self._reply_to_possible_clone(message, arrival.registered, arrival.validated, now)
-        return ELSEWHERE
+        return BadPacket(ELSEWHERE)
 
     def _is_greeting(self, arrival: _Arrival) -> bool:
         """Return whether a registered sender introduces itself with a cookie and its stored register."""
