@@ -343,9 +343,9 @@ class DatagramFilter:
         if arrival.registered is None:
             self._send_cookie(Peer(message.sender, arrival.source), message, arrival.size, now)
             return BadPacket(ELSEWHERE)
-        if self._is_greeting(arrival):
+        if self._is_greeting(arrival) and self._is_first_from(Peer(message.sender, arrival.source), now):
             # The sender pinged an alias before it knew this node, and gossip has overtaken its greeting.
-            # A clone's greeting would look the same, but its other datagrams reveal it.
+            # A clone's greeting would look the same, but it keeps greeting.
             self._reply_to_possible_clone(message, arrival.registered, validated=None, now=now)
             return BadPacket(UNPROVED)
         if arrival.new_address is None:  # otherwise `_has_moved` has begun its checks
@@ -432,6 +432,10 @@ class DatagramFilter:
             peer = Peer(message.sender, registered)
             cookie = Cookie(_ping_number(message), self._cookies.make(peer, now))
             self._outbox.add(peer, pack_section(cookie))
+
+    def _is_first_from(self, peer: Peer, now: float) -> bool:
+        """Return whether no earlier datagram from this source has been answered, and record this one."""
+        return peer not in self._done_at and self._is_due(peer, now)
 
     def _is_due(self, key: NodeId | Peer, now: float) -> bool:
         """Return whether `CHALLENGE_INTERVAL` has elapsed for `key`, and restart the interval if so."""

@@ -359,8 +359,9 @@ def test_greeting_that_gossip_has_overtaken_is_challenged_but_not_taken_for_a_cl
     assert rig.deliver(1, proof, register, source=proxy) == UNPROVED
     ((_, address),) = rig.outbox.drain(lambda room: [], lambda peer: b"")
     assert address == an_address(1), "only the advertised address gets a reply"
-    assert rig.deliver(1, register, source=proxy) == "elsewhere"
-    assert rig.deliver(1, proof, source=proxy) == "elsewhere"
+    assert rig.deliver(1, proof, register, source=proxy, now=2.0) == "elsewhere", "a clone keeps greeting"
+    for part in proof, register:
+        assert Rig().deliver(1, part, source=proxy) == "elsewhere"
 
 
 def test_clone_of_expired_node_cannot_reuse_its_sequence_numbers() -> None:
