@@ -36,7 +36,7 @@ class _Sample:
 
 def watch(run: VirtualTime, trio_thread: int) -> None:
     """Check the progress of a simulation until it is closed. This runs in a real thread."""
-    previous = _Sample(virtual_time=run.now(), cpu_time=time.process_time())
+    previous = _Sample(virtual_time=run.now(), cpu_time=_cpu_time_of_others())
     stalled = 0.0
     while not run.closed.wait(interval := turns.STALL_TIMEOUT / 10):
         sample = _take_sample(run, trio_thread)
@@ -57,8 +57,13 @@ def watch(run: VirtualTime, trio_thread: int) -> None:
         del sample
 
 
+def _cpu_time_of_others() -> float:
+    """Exclude the watchdog's thread, whose own checks could hide that the process is blocked."""
+    return time.process_time() - time.thread_time()
+
+
 def _take_sample(run: VirtualTime, trio_thread: int) -> _Sample:
-    running, cpu_time = run.running, time.process_time()
+    running, cpu_time = run.running, _cpu_time_of_others()
     frame = python_internals.frame_of(running.real.ident if running else trio_thread)
     awaited = run.real_threads.awaited
     may_be_in_task = run.async_programs and run.skips_waits and not running
