@@ -6,13 +6,14 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from typing import Any
 
-from gossipgroups.api.arguments import Name, check_group, check_name
+from gossipgroups.api.arguments import Name, check_group
 from gossipgroups.api.base import latest_handle_of
 from gossipgroups.blocking import BlockingCoordinator
 from gossipgroups.calling.loops import TimeLimit, shielded, sleep
 from gossipgroups.coordinator import Coordinator
 from gossipgroups.errors import GossipError
 from gossipgroups.protocol.groups.rules import Leave
+from gossipgroups.protocol.ids import check_name
 from gossipgroups.runtime.calls import Operation
 
 GRACE = 1.0
