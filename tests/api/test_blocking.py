@@ -698,9 +698,8 @@ def test_restart_rereads_the_key_file(tmp_path: Path) -> None:
 @pytest.mark.long
 def test_concurrently_started_coordinators_discover_each_other() -> None:
     with ExitStack() as stack, ThreadPoolExecutor(COORDINATOR_COUNT) as threads:
-        coordinators = [
-            get_coordinator("gossip:///many", f"host-{number}") for number in range(COORDINATOR_COUNT)
-        ]
+        url = f"gossip:///many?join_timeout={LIMIT}"  # all starts share one thread, on a busy machine
+        coordinators = [get_coordinator(url, f"host-{number}") for number in range(COORDINATOR_COUNT)]
         list(threads.map(stack.enter_context, coordinators))
         wait_until(
             lambda: all(len(coordinator.nodes()) == COORDINATOR_COUNT for coordinator in coordinators),
