@@ -16,7 +16,6 @@ STORED: dict[Path, Callable[[str], str]] = {
     config_table.PAGE: config_table.updated,
     samples.SIMULATION: samples.with_tables,
     samples.TESTING: samples.with_failure_report,
-    samples.CHAT: samples.with_listings,
 }
 """For each file, the function that turns its text into the current text."""
 

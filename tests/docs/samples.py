@@ -1,4 +1,4 @@
-"""Generates the manual's copies of code and of simulated output, for `tests.samples`."""
+"""Generates the manual's copies of simulated output, for `tests.samples`."""
 
 from __future__ import annotations
 
@@ -13,7 +13,6 @@ from tests.docs.test_pages import ROOT, blocks_of, commands_of, failing_example
 
 SIMULATION = ROOT / "docs" / "simulation.md"
 TESTING = ROOT / "docs" / "testing.md"
-CHAT = ROOT / "docs" / "chat.md"
 
 
 def with_tables(page: str) -> str:
@@ -45,17 +44,6 @@ def with_failure_report(page: str) -> str:
     report = re.search(r"^AssertionError: .*?^\)\)\)", printed, flags=re.M | re.S)
     assert report, f"the example of {TESTING.name} no longer fails with its schedule:\n{printed}"
     return page.replace(shown, report[0])
-
-
-def with_listings(page: str) -> str:
-    """Return the page with the example's current files, without their docstrings."""
-
-    def listing(match: re.Match[str]) -> str:
-        source = (ROOT / "examples" / match["path"]).read_text("utf-8")
-        code = re.sub(r'^ *""".*?"""\n+', "", source, flags=re.M | re.S)
-        return f"```python\n# {match['path']}\n{code}```"
-
-    return re.sub(r"^```python\n# (?P<path>chat/\w+\.py)\n.*?^```$", listing, page, flags=re.M | re.S)
 
 
 if __name__ == "__main__":  # released in 0.6.0

@@ -6,8 +6,7 @@ import subprocess
 
 import pytest
 
-from tests.docs.samples import CHAT
-from tests.docs.test_pages import blocks_of, exchanges_of
+from tests.docs.test_pages import ROOT, blocks_of, exchanges_of
 from tests.support.waiting import LIMIT, wait_until
 
 QUERIES = ("gossipgroups jobs", "cat workers.log")
@@ -21,7 +20,7 @@ def words_of(output):
     return re.sub(VARIABLE, "*", output).split()
 
 
-def test_commands_print_what_the_page_shows(shell, tmp_path):
+def test_commands_print_what_the_page_shows(shell):
     """This also runs the example's property test, with and without the fencing check."""
     if not shutil.which("curl") or b"--rate" not in subprocess.check_output(["curl", "--help", "all"]):
         pytest.skip("needs curl 7.84 or later")
@@ -34,14 +33,11 @@ def test_commands_print_what_the_page_shows(shell, tmp_path):
         outputs = []
         wait_until(is_shown, lambda: outputs[-1], 3 * LIMIT)
 
-    install, *blocks = blocks_of(CHAT)
+    install, *blocks = blocks_of(ROOT / "docs" / "chat.md")
     shell(install.code.splitlines()[-1])  # the other lines install the packages
     for block in blocks:
-        if block.language == "python":
-            (tmp_path / "project" / block.code.split()[1]).write_text(block.code, "utf-8")
-        elif block.language == "console":
-            for command, shown in exchanges_of(block):
-                if command.startswith(QUERIES):
-                    wait_for_output(command, shown)
-                else:
-                    assert words_of(shell(command)) == words_of(shown), f"{block}: {command}"
+        for command, shown in exchanges_of(block):
+            if command.startswith(QUERIES):
+                wait_for_output(command, shown)
+            else:
+                assert words_of(shell(command)) == words_of(shown), f"{block}: {command}"
