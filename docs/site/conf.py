@@ -18,7 +18,8 @@ language = "en"
 
 extensions = ["myst_parser", "diagrams", "navigation", "source_pages"]
 root_doc = "README"
-include_patterns = ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "docs/*.md", "docs/*/*.md"]
+include_patterns = ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md"]
+include_patterns += ["docs/*.md", "docs/*/*.md", "examples/*/README.md"]
 
 myst_heading_anchors = 6
 myst_fence_as_directive = ["mermaid"]

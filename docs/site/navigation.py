@@ -6,7 +6,7 @@ from sphinx.application import Sphinx
 
 SECTIONS = {
     "Start": "docs/install docs/tutorial docs/calling docs/concepts docs/examples docs/comparison",
-    "Build": "docs/groups docs/jobs docs/messages docs/servers docs/tooz docs/chat",
+    "Build": "docs/groups docs/jobs docs/messages docs/servers docs/tooz examples/chat/README",
     "Test": "docs/testing-pytest docs/testing docs/testing-threads docs/simulation",
     "Operate": "docs/deployment docs/kubernetes docs/configuration docs/security docs/troubleshooting",
     "Reference": "docs/api docs/api-calling docs/api-testing docs/cli docs/logs docs/process "

@@ -1,1 +1,1 @@
-"""The chat service that docs/chat.md runs. Its imports are relative, so that a copy runs anywhere."""
+"""A chat service; see README.md. Its imports are relative, so that a copy runs anywhere."""

@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from tests.docs.test_pages import ROOT, blocks_of, exchanges_of
+from tests.docs.test_pages import CHAT, blocks_of, exchanges_of
 from tests.support.waiting import LIMIT, wait_until
 
 QUERIES = ("gossipgroups jobs", "cat workers.log")
@@ -33,7 +33,7 @@ def test_commands_print_what_the_page_shows(shell):
         outputs = []
         wait_until(is_shown, lambda: outputs[-1], 3 * LIMIT)
 
-    install, *blocks = blocks_of(ROOT / "docs" / "chat.md")
+    install, *blocks = blocks_of(CHAT)
     shell(install.code.splitlines()[-1])  # the other lines install the packages
     for block in blocks:
         for command, shown in exchanges_of(block):

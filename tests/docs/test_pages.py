@@ -19,11 +19,9 @@ import pytest
 from tests.support.waiting import LIMIT
 
 ROOT = Path(__file__).parents[2]
-DOCUMENTS = sorted([ROOT / "README.md", ROOT / "CONTRIBUTING.md", *(ROOT / "docs").rglob("*.md")])
-WALKTHROUGHS = {
-    ROOT / "README.md",
-    *(ROOT / "docs" / f"{name}.md" for name in ("tutorial", "groups", "chat")),
-}
+CHAT = ROOT / "examples" / "chat" / "README.md"
+DOCUMENTS = sorted([ROOT / "README.md", ROOT / "CONTRIBUTING.md", CHAT, *(ROOT / "docs").rglob("*.md")])
+WALKTHROUGHS = {ROOT / "README.md", ROOT / "docs" / "tutorial.md", ROOT / "docs" / "groups.md", CHAT}
 """Pages whose listings and console sessions depend on each other. Each has a test file that runs them."""
 
 _NOT_RUN = re.compile(r"<!-- not run: (?P<reason>\S.*?) *-->")
