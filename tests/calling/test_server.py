@@ -10,6 +10,7 @@ import pytest
 import trio
 from sse_starlette import EventSourceResponse
 from starlette.applications import Starlette
+from starlette.responses import Response
 
 from gossipgroups import GossipError, InvalidValue, MemberAlreadyJoined, get_coordinator
 from gossipgroups.calling import Server, advertised
@@ -63,6 +64,50 @@ async def test_endless_event_stream_ends_with_an_error_at_the_limit(world, setti
     await trio.sleep(1)
     assert limit <= world.exits["a"] - signalled < limit + 1
     assert f"1 open requests after {limit} s" in caplog.text
+
+
+@simulated
+async def test_subclass_can_release_long_polls_in_its_shutdown(world):
+    async def serve(coordinator):
+        closing = asyncio.Event()
+
+        async def long_poll(scope, receive, send):
+            await closing.wait()
+            await Response(status_code=204)(scope, receive, send)
+
+        class Releasing(Server):
+            async def shutdown(self, sockets=None):
+                closing.set()
+                await super().shutdown(sockets)
+
+        await Releasing(config_of(long_poll), coordinator, GROUP).serve()
+
+    async def poll(coordinator):
+        async with client_of(httpx2, coordinator) as client, asyncio.timeout(4):  # half of the limit
+            return (await client.get("/")).status_code
+
+    world.start("a", serve)
+    world.later(1, world.terminate, "a")
+    assert await world.call(poll) == 204
+
+
+@simulated
+async def test_server_that_was_refused_can_serve_again(world):
+    async def program(coordinator):
+        server = Server(config_of(event_source), coordinator, GROUP)
+        async with coordinator.membership(GROUP):
+            with pytest.raises(MemberAlreadyJoined):
+                await server.serve()
+        await asyncio.sleep(20)  # beyond the deadline of that stop
+        server.should_exit = False
+        serving = asyncio.create_task(server.serve())
+        reading = asyncio.create_task(read_events(4)(coordinator))
+        await asyncio.sleep(1)
+        server.should_exit = True
+        await serving
+        return await reading
+
+    assert await world.call(program) == 4
 
 
 @simulated
