@@ -106,6 +106,7 @@ def schedules(
     - `most`: the maximum number of faults and custom steps. Short schedules expose races sooner.
     """
     _validate(hosts, faults, spare, also)
+    hosts, faults = tuple(hosts), tuple(faults)  # `build` may run after the caller has changed its lists
     targets = [host for host in hosts if host not in spare]
 
     def build() -> st.SearchStrategy[Schedule]:

@@ -113,6 +113,15 @@ def test_also_may_refer_to_a_later_definition():
     assert Stop("alpha") in find(strategy, lambda schedule: bool(schedule.steps[1:])).steps
 
 
+def test_strategy_ignores_later_changes_to_its_lists():
+    hosts, faults = list(HOSTS), [Crash]
+    strategy = schedules(hosts, faults=faults, also=st.just(Stop("alpha")))
+    hosts.append("late")
+    faults.clear()
+    found = find(strategy, lambda schedule: any(isinstance(step, Crash) for step in schedule.steps))
+    assert found.hosts == tuple(HOSTS)
+
+
 def test_failure_that_needs_no_fault_shrinks_to_no_step():
     found = find(schedules(HOSTS), lambda schedule: schedule.seed > 100, random=random.Random(0))
     assert (found.steps, found.seed) == ((), 101)
