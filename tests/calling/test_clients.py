@@ -137,6 +137,25 @@ async def test_exit_abandons_an_opening_connection_and_keeps_the_blocks_exceptio
     await world.call(program, backend)
 
 
+@in_both
+@simulated
+async def test_connection_that_does_not_close_is_cancelled_and_named(world, backend, caplog):
+    @asynccontextmanager
+    async def connect_with_reader(host, port):
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(anyio.sleep_forever)
+            yield
+
+    async def program(coordinator):
+        await coordinator.join_group(GROUP, {"port": 1}, create=True)
+        with anyio.fail_after(11):
+            async with Clients(coordinator, GROUP, connect_with_reader, ()) as clients:
+                return await clients.call(name_of)
+
+    name = await world.call(program, backend)
+    assert f"member {name!r} of group 'agents' did not close in time" in caplog.text
+
+
 @simulated
 async def test_mistakes_are_named(world):
     async def program(coordinator):
