@@ -9,6 +9,7 @@ from typing import Any
 from gossipgroups.api.arguments import Name, check_group
 from gossipgroups.api.base import latest_handle_of
 from gossipgroups.blocking import BlockingCoordinator
+from gossipgroups.calling.arguments import check_coordinator
 from gossipgroups.calling.loops import TimeLimit, shielded, sleep
 from gossipgroups.coordinator import Coordinator
 from gossipgroups.errors import GossipError
@@ -40,6 +41,7 @@ async def advertised(
     The exit waits until the leave has converged, and one second more, even if the block was cancelled. Raises
     `MemberAlreadyJoined` if a running process holds the id.
     """
+    check_coordinator(coordinator)
     while coordinator.phase == "starting":  # with `on_ready`, until a seed answers
         await sleep(START_CHECK_INTERVAL)
     # Unlike `leave_group`, the end of a membership never removes another process that holds the id.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from inspect import iscoroutinefunction
 
-from gossipgroups.api.base import CoordinatorBase
+from gossipgroups.api.base import is_coordinator
 from gossipgroups.errors import InvalidValue, shortened
 from gossipgroups.ownership import OwnedKey, encode_key
 
@@ -13,8 +13,8 @@ _HOST = re.compile(r"[\w.~-]+")
 
 
 def check_coordinator(coordinator: object) -> None:
-    """Raise `InvalidValue` unless this is a coordinator. It need not have started."""
-    if not isinstance(coordinator, CoordinatorBase):
+    """Raise `InvalidValue` unless this is a coordinator, or a proxy for one. It need not have started."""
+    if not is_coordinator(coordinator):
         raise InvalidValue(
             f"'coordinator' must come from get_coordinator or open_coordinator, got {shortened(coordinator)}"
         )

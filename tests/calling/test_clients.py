@@ -2,12 +2,13 @@
 
 from contextlib import asynccontextmanager, nullcontext
 from dataclasses import dataclass
+from unittest.mock import Mock
 
 import anyio
 import pytest
 
 from gossipgroups import InvalidValue, owner
-from gossipgroups.calling import Clients, Connection
+from gossipgroups.calling import Clients, Connection, advertised
 from tests.calling.world import GROUP, simulated
 
 in_both = pytest.mark.parametrize("backend", ["asyncio", "trio"])
@@ -154,6 +155,21 @@ async def test_connection_that_does_not_close_is_cancelled_and_named(world, back
 
     name = await world.call(program, backend)
     assert f"member {name!r} of group 'agents' did not close in time" in caplog.text
+
+
+@simulated
+async def test_proxy_counts_as_a_coordinator_but_a_mock_is_refused(world):
+    async def program(coordinator):
+        class Proxy:
+            def __getattr__(self, name):
+                return getattr(coordinator, name)
+
+        with pytest.raises(InvalidValue, match="'coordinator' must come from"):
+            await advertised(Mock(), GROUP, {"port": 1}).__aenter__()
+        async with advertised(Proxy(), GROUP, {"port": 1}), Clients(Proxy(), GROUP, connect, ()) as clients:
+            assert await clients.call(name_of) == coordinator.member_id
+
+    await world.call(program)
 
 
 @simulated
