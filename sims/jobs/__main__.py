@@ -69,7 +69,7 @@ def _summarise(findings: list[Finding]) -> int:
     readings = sorted(((r, one) for one in findings for r in one.readings), key=lambda pair: pair[0].ratio)
     for measure, (reading, finding) in sorted({pair[0].measure: pair for pair in readings}.items()):
         worst = f"{reading.ratio:.0%} of its bound at worst, in seed {finding.seed} ({finding.scenario})"
-        print(f"{measure:14}{worst if reading.value else 'always 0'}")
+        print(f"{measure:16}{worst if reading.value else 'always 0'}")
     if tally := sum((finding.tally for finding in findings), Counter[str]()):
         print(f"requests: {dict(tally)}")
     broken = Counter(reading.measure for reading, _ in readings if reading.ratio > 1)
