@@ -87,12 +87,23 @@ class Scale:
             if self.max_nodes is not None and getattr(case, "nodes", 0) > self.max_nodes:
                 continue
             if self.repetitions is not None:
-                condition = repr(replace(case, seed=0))
+                condition = _condition_of(case)
                 seeds[condition] += 1
                 if seeds[condition] > self.repetitions:
                     continue
             selected.append(case)
         return selected
+
+
+def _condition_of(case: Any) -> str:
+    has_seed = "seed" in getattr(case, "__dataclass_fields__", ())
+    return repr(replace(case, seed=0) if has_seed else case)
+
+
+def count_runs(cases: Sequence[Any]) -> list[int]:
+    """Return the fewest and the most runs that any condition has."""
+    runs = Counter(map(_condition_of, cases)).values()
+    return [min(runs), max(runs)]
 
 
 REPETITIONS = click.option(
@@ -135,7 +146,7 @@ class Experiment:
             raise click.ClickException(
                 f"{self.name} has no condition with at most {scale.max_nodes} nodes; raise --max-nodes"
             )
-        metadata = self._metadata(scale, len(cases))
+        metadata = self._metadata(scale, cases)
         if label:
             announce(f"sims.experiments.{self.name}", f"{counted(len(cases), 'case')} of {label}")
         switch_journal(folder, metadata["command"], resume=resume)
@@ -168,7 +179,7 @@ class Experiment:
         journal.end()
         return rows
 
-    def _metadata(self, scale: Scale, cases: int) -> dict[str, Any]:
+    def _metadata(self, scale: Scale, cases: Sequence[Any]) -> dict[str, Any]:
         _check_compiled()
         return {
             "experiment": self.name,
@@ -185,7 +196,8 @@ class Experiment:
             "version": gossipgroups.__version__,
             "commit": current_commit(),
             "python": platform.python_version(),
-            "cases": cases,
+            "cases": len(cases),
+            "runs_per_condition": count_runs(cases),
         }
 
     def draw(self, rows: Sequence[Row]) -> Figure:

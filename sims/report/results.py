@@ -30,7 +30,7 @@ class Found:
     experiment: Experiment
     command: str
     facts: str
-    """Version, number of cases and time taken, as one line."""
+    """Version, numbers of cases and runs, and time taken, as one line."""
     tables: tuple[Table, ...]
     plot: bytes
 
@@ -92,4 +92,8 @@ def _facts(run: dict[str, Any]) -> str:
     took = f"{seconds / 60:.0f} minutes" if seconds >= 120 else f"{seconds:.0f} seconds"
     commit = f", commit {run['commit']}" if run.get("commit") else ""
     cases = counted(run["cases"], "case")
+    if "runs_per_condition" in run:  # results up to 0.8.0 lack it
+        fewest, most = run["runs_per_condition"]
+        runs = counted(most, "run") if fewest == most else f"{fewest} to {most} runs"
+        cases += f" ({runs} per condition)"
     return f"gossipgroups {run['version']}{commit}, CPython {run['python']}, {cases}, {took}"

@@ -181,7 +181,8 @@ def test_find_distinguishes_complete_interrupted_and_absent_runs(
     ]
     assert complete[0].command == "python -m sims.experiments.tiny --quick --seed 1"
     assert re.fullmatch(
-        r"gossipgroups [^,]+(, commit [\w.-]+)?, CPython \S+, 6 cases, \d+ seconds", complete[0].facts
+        r"gossipgroups [^,]+(, commit [\w.-]+)?, CPython \S+, 6 cases \(3 runs per condition\), \d+ seconds",
+        complete[0].facts,
     )
 
 

@@ -94,6 +94,7 @@ def test_output_files_contain_results_and_metadata(tmp_path: Path) -> None:
         "version": gossipgroups.__version__,
         "python": ".".join(map(str, sys.version_info[:3])),
         "cases": 6,
+        "runs_per_condition": [3, 3],
     }
 
 
