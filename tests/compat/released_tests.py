@@ -35,7 +35,9 @@ SKIPPED = {
         "api/test_seed_outages.py::test_unfinished_download_is_not_reported_as_a_missing_seed",
         "jobs/api/test_job_options.py::test_run_from_before_a_pause_is_cancelled_and_logged",
     ),
-    "its stand-in for grpcio is a mock, which the guards now call": (
+    "their stand-in for grpcio is a mock, which the guards now call": (
+        "testing/streams/test_faults.py::test_unsupported_use_is_refused_although_the_program_catches_it"
+        "[use_grpc-grpcio]",
         "testing/test_verdicts.py::test_blocking_program_that_retries_with_grpcio_warns",
     ),
     "it expects queued events to be dropped, which was a bug": (
