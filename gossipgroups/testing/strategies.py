@@ -117,7 +117,7 @@ def schedules(
             kinds += [partial(_draw_custom, alternative) for alternative in _alternatives_of(also)]
         if not kinds:
             raise InvalidValue(f"'also' must be able to draw a step if there are no faults, got {also!r}")
-        return _schedules(tuple(hosts), kinds, _patterns(faults, targets), most)
+        return _schedules(hosts, kinds, _patterns(faults, targets), most)
 
     # `also` may refer to names that are defined later.
     return build() if also is None else st.deferred(build)
