@@ -10,6 +10,7 @@ import trio
 
 import gossipgroups as gg
 from gossipgroups.cli.check.running import diagnose_running
+from gossipgroups.protocol.ids import Address
 from gossipgroups.runtime.flapping import MAX_GAP
 from gossipgroups.testing import Constant, Line, Uniform
 from sims.harness.coordinators import open_coordinators
@@ -67,6 +68,28 @@ async def test_seed_on_a_thin_link_waits_for_the_state_until_its_join_timeout(au
         connect(hosts, 0.08, 256)
         edge = await hosts.start("edge", seeds=(*CORE, "edge"), join_timeout=60)
         assert len(edge.get_members("g")) == 500
+
+
+@pytest.mark.parametrize("hears_strangers", [False, True])
+async def test_seed_starts_alone_if_its_peers_vanish_during_the_download(hears_strangers, autojump_clock):
+    async def send_garbage():
+        stranger = await hosts.network.bind(Address("192.0.2.9", 9))
+        while True:
+            stranger.send(b"not gossip", Address(hosts.network.address("edge"), 7946))
+            await trio.sleep(0.5)
+
+    async def lose_the_peers():
+        await trio.sleep(2)
+        hosts.network.egress.update(dict.fromkeys(CORE, Line(loss=1)))
+
+    async with data_centre(400, 400) as (hosts, _), trio.open_nursery() as nursery:
+        connect(hosts, 0.08, 256)
+        nursery.start_soon(lose_the_peers)
+        if hears_strangers:
+            nursery.start_soon(send_garbage)
+        edge = await hosts.start("edge", seeds=(*CORE, "edge"))
+        assert bool(edge.stats()["refused"]) == hears_strangers
+        nursery.cancel_scope.cancel()
 
 
 async def test_start_gets_past_two_near_seeds_whose_large_datagrams_are_lost(autojump_clock):
