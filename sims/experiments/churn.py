@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass
 from random import Random
-from statistics import mean
+from statistics import mean, median
 from typing import TYPE_CHECKING
 
 from gossipgroups.config import Config
@@ -19,9 +19,10 @@ from gossipgroups.simulator.tables import Cell, Table, shown
 from gossipgroups.testing.medium import HEADER_BYTES, Line
 from sims.engine import Process, Simulation, address_of
 from sims.experiments.experiment import Experiment, Row, Scale, main
+from sims.experiments.runs import RUNS, explain_ranges, ranged, repeated
 from sims.measures.changes import Changes
 from sims.measures.quantile import quantile
-from sims.measures.rows import number, numbers
+from sims.measures.rows import grouped, number, numbers
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure
@@ -94,13 +95,14 @@ def cases(scale: Scale) -> list[Case]:
     sizes = (32,) if scale.quick else (128, 32)
     rates = (1.0, 10.0, 100.0) if scale.quick else RATES
     enough, shortest, longest = (40, 2.0, 10.0) if scale.quick else (240, 5.0, 40.0)
-    return [
+    one_run = [
         Case(nodes, loss, rate, hold_back, min(longest, max(shortest, enough / rate)), scale.seed)
         for nodes in sizes
         for rate in reversed(rates)
         for loss in (0.0, 0.05)
         for hold_back in (0.0, HOLD_BACK)
     ]
+    return repeated(one_run, scale)
 
 
 def run(case: Case) -> list[Row]:
@@ -154,9 +156,7 @@ def run(case: Case) -> list[Row]:
 
 def tables(rows: Sequence[Row]) -> list[Table]:
     """Compare immediate and deferred submission at each rate."""
-    pairs: dict[tuple[Cell, ...], list[Row]] = {}
-    for row in sorted(rows, key=_order):
-        pairs.setdefault((row["nodes"], row["loss"], row["rate"]), []).append(row)
+    conditions = grouped(sorted(rows, key=_order), "nodes", "loss", "rate")
     return [
         Table(
             "Continuous changes to one group, immediate and deferred",
@@ -174,24 +174,24 @@ def tables(rows: Sequence[Row]) -> list[Table]:
                 "KB/s per node",
                 "deferred   ",
             ),
-            tuple(
-                (
-                    nodes,
-                    loss,
-                    rate,
-                    pair[0]["changes"],
-                    *(_ms(row, "p50_s") for row in pair),
-                    *(_ms(row, "p99_s") for row in pair),
-                    *(_share(row) for row in pair),
-                    *(number(row, "bytes") / 1000 for row in pair),
-                )
-                for (nodes, loss, rate), pair in pairs.items()
-            ),
+            tuple((*condition, *_compare(subset)) for condition, subset in conditions.items()),
             "Latency is the time from requesting a change until the last node reports it. In the deferred "
             "variant, a node submits its next change once the group has converged locally, or after "
-            f"{HOLD_BACK:g} s.",
+            f"{HOLD_BACK:g} s.{explain_ranges(rows)}",
         )
     ]
+
+
+def _compare(rows: Sequence[Row]) -> tuple[Cell, ...]:
+    """Return one condition's figures, each first for immediate and then for deferred submission."""
+    variants = list(grouped(rows, "hold_back").values())
+    return (
+        round(median(numbers(rows, "changes"))),
+        *(ranged(_ms(row, "p50_s") for row in runs) for runs in variants),
+        *(ranged(_ms(row, "p99_s") for row in runs) for runs in variants),
+        *(ranged(map(_share, runs)) for runs in variants),
+        *(ranged(number(row, "bytes") / 1000 for row in runs) for runs in variants),
+    )
 
 
 def plot(rows: Sequence[Row], figure: Figure) -> str:
@@ -203,10 +203,11 @@ def plot(rows: Sequence[Row], figure: Figure) -> str:
     colours: dict[tuple[Cell, Cell], str] = {}
     for (nodes, loss, hold_back), subset in lines.items():
         label = f"{nodes} nodes, {loss} loss" + (", deferred" if hold_back else "")
-        rates = [number(row, "rate") for row in subset]
+        by_rate = list(grouped(subset, "rate").values())
+        rates = [number(runs[0], "rate") for runs in by_rate]
         style = colours.setdefault((nodes, loss), f"C{len(colours)}") + ("x--" if hold_back else "o-")
-        delays.plot(rates, [_ms(row, "p99_s") for row in subset], style, label=label)
-        fractions.plot(rates, [_share(row) for row in subset], style, label=label)
+        delays.plot(rates, [1000 * median(numbers(runs, "p99_s")) for runs in by_rate], style, label=label)
+        fractions.plot(rates, [median(map(_share, runs)) for runs in by_rate], style, label=label)
     delays.set(xlabel="changes per second", ylabel="p99 to last callback, ms", xscale="log", yscale="log")
     fractions.set(xlabel="changes per second", ylabel="unconverged events, %", xscale="log")
     for axes in (delays, fractions):
@@ -242,6 +243,7 @@ EXPERIMENT = Experiment(
     plot=plot,
     about="Random nodes join and leave one group at a given rate. Latency runs from the request until the "
     "last node reports the change. A deferred change waits for the group to converge on its node.",
+    own_options=(RUNS,),
 )
 
 if __name__ == "__main__":

@@ -141,7 +141,8 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
         Table(
             "Seconds from a crash to the last callback",
             (
-                *("preset", "nodes", "crash", "loss", "crashes", "first: p50", "last: p50", "p99", "max"),
+                *("preset", "nodes", "crash", "loss", "crashes"),
+                *("first: p50", "last: min", "p50", "p99", "max"),
                 *("goal", "missed", "unconverged", "false deaths"),
             ),
             tuple(
@@ -149,7 +150,7 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
                     *_condition(*condition),
                     len(subset),
                     quantile(numbers(subset, "first_s"), 0.5),
-                    *(quantile(numbers(subset, "last_s"), fraction) for fraction in (0.5, 0.99, 1)),
+                    *(quantile(numbers(subset, "last_s"), fraction) for fraction in (0, 0.5, 0.99, 1)),
                     GOALS[str(condition[0]), str(condition[2])],
                     *(int(sum(numbers(subset, what))) for what in ("missed", "unconverged", "false")),
                 )

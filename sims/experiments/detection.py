@@ -177,7 +177,7 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
     return [
         Table(
             "Detection: seconds from a crash to the last callback, with no other faults",
-            ("preset", "nodes", "crash", "crashes", "first: p50", "last: p50", "p99", "max"),
+            ("preset", "nodes", "crash", "crashes", "first: p50", "last: min", "p50", "p99", "max"),
             tuple(
                 (preset, nodes, CRASH_KINDS[str(crash)], len(subset), _first(subset), *_last(subset))
                 for (preset, nodes, crash), subset in grouped(fault_free, "preset", "nodes", "crash").items()
@@ -221,7 +221,10 @@ def _conditions(title: str, condition: str, rows: Sequence[Row], note: str) -> T
                 *([false_stalling] if condition == "stalled" else []),
             )
         )
-    columns = ("preset", "nodes", "crash", condition, "last: p50", "p99", "max", "missed", "unconverged")
+    columns = (
+        *("preset", "nodes", "crash", condition),
+        *("last: min", "p50", "p99", "max", "missed", "unconverged"),
+    )
     false_deaths = ("false deaths per hour of a healthy node", "of a stalling node")
     return Table(title, (*columns, *false_deaths[: 1 + (condition == "stalled")]), tuple(lines), note)
 
@@ -232,7 +235,7 @@ def _first(rows: Sequence[Row]) -> float | None:
 
 def _last(rows: Sequence[Row]) -> tuple[float | None, ...]:
     seconds = numbers(rows, "last_s")
-    return tuple(quantile(seconds, fraction) for fraction in (0.5, 0.99, 1))
+    return tuple(quantile(seconds, fraction) for fraction in (0, 0.5, 0.99, 1))
 
 
 def plot(rows: Sequence[Row], figure: Figure) -> str:

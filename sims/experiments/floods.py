@@ -20,6 +20,7 @@ from gossipgroups.testing.medium import Line
 from sims.engine import Process, Simulation, Watcher
 from sims.experiments.detection import LATENCIES
 from sims.experiments.experiment import Experiment, Row, Scale, main
+from sims.experiments.runs import RUNS, repeated
 from sims.measures.cluster import make_whole, start_nodes
 from sims.measures.quantile import quantile
 from sims.measures.rows import number, numbers
@@ -65,8 +66,8 @@ class _Delays(Watcher):
 def cases(scale: Scale) -> list[Case]:
     """Return the cases. A full one lasts longer than the convergence deadline."""
     if scale.quick:
-        return [Case(4, 300, 1, 1000, 0.5, scale.seed)]
-    return [Case(20, 10_000, 1, 1000, 11.0, scale.seed)]
+        return repeated([Case(4, 300, 1, 1000, 0.5, scale.seed)], scale)
+    return repeated([Case(20, 10_000, 1, 1000, 11.0, scale.seed)], scale)
 
 
 def run(case: Case) -> list[Row]:
@@ -159,6 +160,7 @@ EXPERIMENT = Experiment(
     tables=tables,
     plot=plot,
     about="Members of one large group join and leave on random nodes, at random times.",
+    own_options=(RUNS,),
 )
 
 if __name__ == "__main__":

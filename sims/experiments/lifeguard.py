@@ -14,11 +14,13 @@ from statistics import median
 from typing import TYPE_CHECKING
 
 from gossipgroups.config import Config
+from gossipgroups.formatting.text import counted
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.swim.parts import Part
-from gossipgroups.simulator.tables import Cell, Table
+from gossipgroups.simulator.tables import Table
 from sims.engine import Simulation
 from sims.experiments.experiment import Experiment, Row, Scale, main
+from sims.experiments.runs import RUNS, by_run, explain_ranges, ranged, repeated
 from sims.measures.cluster import start_nodes
 from sims.measures.removals import Notice, Removals, between
 
@@ -119,11 +121,12 @@ def cases(scale: Scale) -> list[Case]:
     runs += [(count, THRESHOLD_SECONDS, 0.0) for count in counts]
     kinds = [(name, ALPHA) for name in CONFIGURATIONS]
     kinds += [(name, alpha) for alpha in ALPHAS for name in ("Lifeguard", "gossipgroups")]
-    return [
+    one_run = [
         Case(name, alpha, *run, scale.seed + number, nodes, seconds)
         for number, run in enumerate(runs)
         for name, alpha in kinds
     ]
+    return repeated(one_run, scale)
 
 
 def run(case: Case) -> list[Row]:
@@ -193,7 +196,7 @@ def _total(rows: Sequence[Row], configuration: str, alpha: float, column: str) -
     )
 
 
-def _share(rows: Sequence[Row], configuration: str, alpha: float, column: str) -> Cell:
+def _share(rows: Sequence[Row], configuration: str, alpha: float, column: str) -> float | None:
     base = _total(rows, "SWIM", ALPHA, column)
     return round(100 * _total(rows, configuration, alpha, column) / base, 2) if base else None
 
@@ -211,10 +214,11 @@ def _full(rows: Sequence[Row], configuration: str, alpha: float) -> float | None
 
 def tables(rows: Sequence[Row]) -> list[Table]:
     """Tabulate results relative to plain SWIM, and the effect of shorter suspicion timeouts."""
-    runs = sum(1 for row in rows if row["configuration"] == "SWIM" and row["interval"])
+    runs = by_run(rows)
+    patterns = sum(1 for row in runs[0] if row["configuration"] == "SWIM" and row["interval"])
     fractions = Table(
-        f"Results as % of plain SWIM, summed over {runs} run{'s' * (runs != 1)} of {rows[0]['nodes']} nodes "
-        f"(α = {ALPHA:g}, β = {BETA:g})",
+        f"Results as % of plain SWIM, summed over {counted(patterns, 'pattern')} of stalls among "
+        f"{rows[0]['nodes']} nodes (α = {ALPHA:g}, β = {BETA:g})",
         ("configuration", "FP", "paper", "FP at healthy", "paper", "messages", "paper", "bytes", "paper"),
         tuple(
             (
@@ -223,7 +227,7 @@ def tables(rows: Sequence[Row]) -> list[Table]:
                     cell
                     for at, column in enumerate(COUNTED)
                     for cell in (
-                        _share(rows, name, ALPHA, column),
+                        ranged(_share(run, name, ALPHA, column) for run in runs),
                         PAPER[name][at] if name in PAPER else None,
                     )
                 ),
@@ -231,12 +235,12 @@ def tables(rows: Sequence[Row]) -> list[Table]:
             for name in CONFIGURATIONS
         ),
         "A false positive (FP) is a healthy member declared dead, counted once per observer. Plain SWIM had "
-        f"{_total(rows, 'SWIM', ALPHA, COUNTED[0]):,.0f}, of which "
-        f"{_total(rows, 'SWIM', ALPHA, COUNTED[1]):,.0f} were at healthy members.",
+        f"{_total(rows, 'SWIM', ALPHA, COUNTED[0]):,.0f} in all, of which "
+        f"{_total(rows, 'SWIM', ALPHA, COUNTED[1]):,.0f} were at healthy members.{explain_ranges(rows)}",
     )
     base = _full(rows, "SWIM", ALPHA)
     speeds = [
-        (name, alpha, _full(rows, name, alpha), _share(rows, name, alpha, COUNTED[0]), alpha)
+        (name, alpha, _full(rows, name, alpha), ranged(_share(run, name, alpha, COUNTED[0]) for run in runs))
         for alpha in (ALPHA, *ALPHAS)
         for name in ("Lifeguard", "gossipgroups")
     ]
@@ -255,7 +259,7 @@ def tables(rows: Sequence[Row]) -> list[Table]:
                     fraction,
                     PAPER_ALPHAS.get(alpha, (None, None))[1] if name == "Lifeguard" else None,
                 )
-                for name, alpha, seconds, fraction, _ in speeds
+                for name, alpha, seconds, fraction in speeds
             ),
         ),
         f"Times are medians over all runs and members, each of which stalls once for {THRESHOLD_SECONDS:g} "
@@ -300,6 +304,7 @@ EXPERIMENT = Experiment(
     plot,
     "C of 128 nodes stall together. For D seconds they neither receive nor send while their timers keep "
     "running, as in the paper; then they run for I seconds. The cycle repeats for 120 s.",
+    own_options=(RUNS,),
 )
 
 if __name__ == "__main__":

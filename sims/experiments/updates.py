@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from statistics import median
 from typing import TYPE_CHECKING
 
 from gossipgroups.config import Config
@@ -18,9 +19,10 @@ from gossipgroups.testing.latency import LogNormal
 from gossipgroups.testing.medium import HEADER_BYTES, Line
 from sims.engine import Process, Simulation, address_of
 from sims.experiments.experiment import Experiment, Row, Scale, main
+from sims.experiments.runs import RUNS, explain_ranges, ranged, repeated
 from sims.measures.changes import Changes
 from sims.measures.quantile import quantile
-from sims.measures.rows import number, numbers
+from sims.measures.rows import grouped, number, numbers
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure
@@ -49,12 +51,13 @@ def cases(scale: Scale) -> list[Case]:
     """Return the cases, largest first."""
     sizes = (16,) if scale.quick else (100, 40)
     seconds = 4.0 if scale.quick else 20.0
-    return [
+    one_run = [
         Case(nodes, loss, rate, seconds, scale.seed)
         for nodes in sizes
         for loss in (0.0, 0.05)
         for rate in (0.0, 0.2, 1.0, 5.0)
     ]
+    return repeated(one_run, scale)
 
 
 def run(case: Case) -> list[Row]:
@@ -125,6 +128,7 @@ def _ages(process: Process, now: float) -> list[float]:
 
 def tables(rows: Sequence[Row]) -> list[Table]:
     """Tabulate the results by update rate."""
+    conditions = grouped(sorted(rows, key=_order), "nodes", "loss", "rate")
     return [
         Table(
             "Continuous capability updates",
@@ -141,20 +145,15 @@ def tables(rows: Sequence[Row]) -> list[Table]:
             ),
             tuple(
                 (
-                    row["nodes"],
-                    row["loss"],
-                    row["rate"],
-                    row["datagrams"],
-                    number(row, "bytes") / 1000,
-                    1000 * number(row, "p50_s"),
-                    1000 * number(row, "p90_s"),
-                    _ms(row, "age_p50_s"),
-                    _ms(row, "age_p99_s"),
+                    *condition,
+                    ranged(numbers(runs, "datagrams")),
+                    ranged(size / 1000 for size in numbers(runs, "bytes")),
+                    *(_ms(runs, column) for column in ("p50_s", "p90_s", "age_p50_s", "age_p99_s")),
                 )
-                for row in sorted(rows, key=_order)
+                for condition, runs in conditions.items()
             ),
             "Network latency is 1 ms. During the updates, another member joins or leaves about every "
-            f"{BETWEEN:g} s, and each such change is timed until the last callback.",
+            f"{BETWEEN:g} s, and each such change is timed until the last callback.{explain_ranges(rows)}",
         )
     ]
 
@@ -163,8 +162,8 @@ def _order(row: Row) -> tuple[float, str, float]:
     return number(row, "nodes"), str(row["loss"]), number(row, "rate")
 
 
-def _ms(row: Row, column: str) -> Cell:
-    return 1000 * number(row, column) if row[column] is not None else "–"
+def _ms(runs: Sequence[Row], column: str) -> Cell:
+    return ranged(1000 * seconds for seconds in numbers(runs, column))
 
 
 def plot(rows: Sequence[Row], figure: Figure) -> str:
@@ -174,10 +173,11 @@ def plot(rows: Sequence[Row], figure: Figure) -> str:
     for row in sorted(rows, key=lambda row: number(row, "rate")):
         lines.setdefault((row["nodes"], row["loss"]), []).append(row)
     for (nodes, loss), subset in lines.items():
-        rates = [number(row, "rate") for row in subset]
+        by_rate = list(grouped(subset, "rate").values())
+        rates = [number(runs[0], "rate") for runs in by_rate]
         label = f"{nodes} nodes, {loss} loss"
-        costs.plot(rates, [number(row, "datagrams") for row in subset], "o-", label=label)
-        delays.plot(rates, [1000 * number(row, "p90_s") for row in subset], "o-", label=label)
+        costs.plot(rates, [median(numbers(runs, "datagrams")) for runs in by_rate], "o-", label=label)
+        delays.plot(rates, [1000 * median(numbers(runs, "p90_s")) for runs in by_rate], "o-", label=label)
     costs.set(xlabel="updates/s per member", ylabel="datagrams/s per node")
     delays.set(xlabel="updates/s per member", ylabel="p90 of joins and leaves, ms", ylim=(0, None))
     for axes in (costs, delays):
@@ -200,6 +200,7 @@ EXPERIMENT = Experiment(
     tables=tables,
     plot=plot,
     about="Each node's member updates its capabilities at a fixed rate while others join and leave.",
+    own_options=(RUNS,),
 )
 
 if __name__ == "__main__":

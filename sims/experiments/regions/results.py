@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 KIND = ("preset", "nodes", "loss")
 CRASHED = {"process": "process, port refused", "machine": "machine, silence"}
-SHARES = (0.5, 0.99, 1)
+SHARES = (0, 0.5, 0.99, 1)
 
 
 def tables(rows: Sequence[Row]) -> Sequence[Table]:
@@ -24,7 +24,7 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
     return [
         Table(
             "Five regions: seconds from a join or a leave to the last callback",
-            (*KIND, "changes", "p50", "p99", "max", "× lower bound: p50", "missed", "unconverged"),
+            (*KIND, "changes", "min", "p50", "p99", "max", "× lower bound: p50", "missed", "unconverged"),
             tuple(
                 (
                     *_named(kind),
@@ -43,7 +43,7 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
             "Five regions: seconds from a crash to the last callback",
             (
                 *("preset", "nodes", "crash", "loss", "crashes"),
-                *("first: p50", "last: p50", "p99", "max", "missed", "unconverged"),
+                *("first: p50", "last: min", "p50", "p99", "max", "missed", "unconverged"),
             ),
             tuple(
                 (

@@ -55,7 +55,7 @@ def test_remote_capabilities_are_at_most_a_few_batches_old(rows: list[Row]) -> N
 def test_tables_and_plot(rows: list[Row]) -> None:
     (table,) = EXPERIMENT.tables(rows)
     assert [row[:3] for row in table.rows] == [(16, "0%", 0.0), (16, "0%", 5.0)]
-    assert table.rows[0][-1] == "–"
+    assert table.rows[0][-1] is None
     drawing = checked_plot(EXPERIMENT, rows)
     assert [len(axes.get_lines()) for axes in drawing.axes] == [1, 1]
 
