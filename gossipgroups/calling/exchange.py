@@ -118,6 +118,8 @@ class Exchange:
                 "trace": trace,
             },
         )
+        if not self._route.has_default_pools and isinstance(original.stream, self.http.ByteStream):
+            request.read()  # the caller's transport may use `content`, for example to sign the request
         self._extensions: dict[str, Any] = request.extensions
         if self._session is not None:
             request.headers[SESSION_HEADER] = remove_prefix(self._session)

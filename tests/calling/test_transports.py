@@ -172,6 +172,20 @@ async def test_posts_that_never_reach_a_lost_machine_go_elsewhere(world):
     assert set(await world.call(program)) == {"a", "b"} - {lost}
 
 
+@everywhere
+@simulated
+async def test_inner_transport_can_read_the_content_of_a_request(world, http, backend):
+    class Echo(http.AsyncBaseTransport):
+        async def handle_async_request(self, request):
+            return http.Response(200, content=request.content)
+
+    async def program(coordinator):
+        return (await client_of(http, coordinator, transport=Echo()).post("/", content=b"signed")).content
+
+    world.serve("a")
+    assert await world.call(program, backend) == b"signed"
+
+
 @simulated
 async def test_connection_may_take_as_long_as_the_client_allows(world):
     class SlowLink(httpx2.AsyncBaseTransport):
