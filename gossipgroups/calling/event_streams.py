@@ -6,6 +6,8 @@ take half a reply for the whole.
 
 from __future__ import annotations
 
+import asyncio
+import sys
 from collections.abc import Awaitable, Callable
 from typing import Any
 
@@ -21,28 +23,33 @@ class EventStreams:
 
     def __init__(self, app: Callable[[Any, Any, Send], Awaitable[None]]) -> None:
         self._app = app
-        self._open: dict[TimeLimit, None] = {}
+        self._open: dict[TimeLimit, Any] = {}
+        """The address of each open stream's client."""
         self._is_cutting = False
 
-    def cut_off(self) -> int:
-        """Cancel the open streams, and any that start later. Return how many were open."""
+    def cut_off(self) -> set[Any]:
+        """Cancel the open streams, and any that start later. Return the open ones' client addresses."""
         self._is_cutting = True
         for limit in self._open:
             limit.set(0)
-        return len(self._open)
+        return set(self._open.values())
 
     async def __call__(self, scope: Any, receive: Any, send: Send) -> None:
         """Run a request. If it is cut off, the server closes the connection in the middle of the body."""
-        limit = TimeLimit()
+        limit, request_task = TimeLimit(), asyncio.current_task()
+        client = scope.get("client")  # before middleware for proxies replaces it
 
         async def send_unless_cut(message: Any) -> None:
             if message["type"] == "http.response.start":
                 headers = list(message.get("headers", ()))  # they may be an iterator
                 message = {**message, "headers": headers}
                 if _is_event_stream(headers):
-                    self._add(limit)
+                    self._add(limit, client)
             if not limit.has_expired:  # a `finally` in the application must not complete the body
                 await send(message)
+            elif asyncio.current_task() is request_task and sys.exception() is None:
+                # The application has swallowed the cancellation, as `wait_for` can on Python 3.11.
+                raise asyncio.CancelledError
             if message["type"] == "http.response.body" and not message.get("more_body"):
                 self._open.pop(limit, None)  # a background task may follow the reply
 
@@ -55,8 +62,8 @@ class EventStreams:
         finally:
             self._open.pop(limit, None)
 
-    def _add(self, limit: TimeLimit) -> None:
-        self._open[limit] = None
+    def _add(self, limit: TimeLimit, client: Any) -> None:
+        self._open[limit] = client
         if self._is_cutting:
             limit.set(0)
 

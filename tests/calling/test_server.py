@@ -2,7 +2,7 @@
 
 import asyncio
 import signal
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 
 import anyio
 import httpx2
@@ -64,6 +64,75 @@ async def test_endless_event_stream_ends_with_an_error_at_the_limit(world, setti
     await trio.sleep(1)
     assert limit <= world.exits["a"] - signalled < limit + 1
     assert f"1 open requests after {limit} s" in caplog.text
+
+
+START_EVENTS = {
+    "type": "http.response.start",
+    "status": 200,
+    "headers": [(b"content-type", b"text/event-stream")],
+}
+UPGRADE = (
+    b"Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n"
+    b"Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n"
+)
+
+
+def body_part(data):
+    return {"type": "http.response.body", "body": data, "more_body": True}
+
+
+@pytest.mark.parametrize("headers", [b"", UPGRADE], ids=["events", "websocket"])
+@simulated
+async def test_stream_whose_client_has_stopped_reading_does_not_prevent_the_exit(world, headers):
+    async def flood(scope, receive, send):
+        if scope["type"] == "websocket":
+            await receive()
+            await send({"type": "websocket.accept"})
+            part = {"type": "websocket.send", "bytes": bytes(100_000)}
+        else:
+            await send(START_EVENTS)
+            part = body_part(bytes(100_000))
+        while True:
+            await send(part)
+            await asyncio.sleep(0.01)
+
+    async def frozen_client(coordinator):
+        _, writer = await asyncio.open_connection("a", world.servers["a"].capabilities["port"])
+        writer.write(b"GET / HTTP/1.1\r\nHost: a\r\n" + headers + b"\r\n")
+        await asyncio.sleep(1)
+        world.servers["a"].should_exit = True
+        await asyncio.sleep(7)
+        assert "a" not in world.exits
+        await asyncio.sleep(3)
+        assert "a" in world.exits
+        writer.close()
+
+    world.serve("a", flood)
+    await world.call(frozen_client)
+
+
+@simulated
+async def test_event_stream_that_swallows_its_cancellation_is_cut_off_and_can_clean_up(world, caplog):
+    stages = []
+
+    async def stubborn(scope, receive, send):
+        await send(START_EVENTS)
+        try:
+            with suppress(asyncio.CancelledError):
+                await asyncio.Event().wait()
+            for _ in range(30):
+                await send(body_part(b"x"))
+                await asyncio.sleep(1)
+        finally:
+            await send({"type": "http.response.body"})
+            stages.append("cleaned up")
+
+    world.serve("a", stubborn)
+    world.later(1, world.terminate, "a")
+    with trio.fail_after(12):
+        assert await world.call(read_events(1)) == "error"
+    assert stages == ["cleaned up"]
+    assert "Exception in ASGI application" not in caplog.text
 
 
 @simulated
