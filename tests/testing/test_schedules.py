@@ -241,8 +241,13 @@ def test_steps_fall_between_round_times_and_shrink_to_the_fewest_digits(index: i
         waits = re.findall(r"Wait\((.*)\)", text[index]) if len(text) > index + 1 else []
         return float(waits[0]) if waits else 0
 
+    def is_between_round_times(schedule: Schedule) -> bool:
+        """Only the hundredths count, so that dropping the later digits never changes the answer."""
+        hundredths = f"{delay(schedule):.4f}"[-3]
+        return hundredths in "234567"
+
     strategy = schedules(HOSTS, faults=[Stop], most=2)
-    found = find(strategy, lambda schedule: 0.02 < delay(schedule) % 0.1 < 0.08, random=random.Random(0))
+    found = find(strategy, is_between_round_times, random=random.Random(0))
     assert delay(found) == round(delay(found), 2)
 
 
