@@ -13,7 +13,7 @@ from gossipgroups.config import Config
 from gossipgroups.protocol.groups.limits import LIMITS
 from gossipgroups.protocol.wire.messages import MAX_LIVE
 
-BASE_BYTES = 17_500
+BASE_BYTES = 50_000
 """Size of a node with no peers."""
 PEER_BYTES = 1_080
 """Cost per peer: its register, replay windows and validation state."""
