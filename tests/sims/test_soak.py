@@ -21,7 +21,7 @@ from tests.support.nodes import Wire
 pytestmark = pytest.mark.usefixtures("untraced")
 
 TOLERANCE = Tolerance(0.05, 2, 0.25, 5)
-SHORT = Plan(hours=0.6, nodes=5, forget_after=300.0, every=60.0)
+SHORT = Plan(hours=1.2, nodes=5, forget_after=300.0, every=60.0)
 
 
 def verdict(samples: list[float], tolerance: Tolerance = TOLERANCE) -> Verdict:
