@@ -14,6 +14,7 @@ import pytest
 
 import gossipgroups.testing
 from examples import property_test
+from tests.conftest import without_shift
 from tests.support.process import CAPTURED, spawned
 from tests.support.waiting import LIMIT, address_of
 
@@ -215,5 +216,5 @@ def test_property_test_passes_and_prints_reproducer_for_injected_bug(monkeypatch
     printed = "Schedule(" + report.rpartition("schedule=Schedule(")[2].rpartition(",\n)")[0]
     schedule = eval(printed, vars(gossipgroups.testing))  # noqa: S307
     assert sum(not isinstance(step, gossipgroups.testing.Wait) for step in schedule.steps) <= 5
-    with pytest.raises(AssertionError, match="every_shard_has_one_owner"):
+    with without_shift(), pytest.raises(AssertionError, match="every_shard_has_one_owner"):
         property_test.play(schedule, has_defect=True)
