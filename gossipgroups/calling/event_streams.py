@@ -47,8 +47,7 @@ class EventStreams:
                     self._add(limit, client)
             if not limit.has_expired:  # a `finally` in the application must not complete the body
                 await send(message)
-            elif asyncio.current_task() is request_task and sys.exception() is None:
-                # The application has swallowed the cancellation, as `wait_for` can on Python 3.11.
+            elif _has_swallowed_cancellation(request_task):
                 raise asyncio.CancelledError
             if message["type"] == "http.response.body" and not message.get("more_body"):
                 self._open.pop(limit, None)  # a background task may follow the reply
@@ -66,6 +65,13 @@ class EventStreams:
         self._open[limit] = client
         if self._is_cutting:
             limit.set(0)
+
+
+def _has_swallowed_cancellation(cancelled_task: asyncio.Task[Any] | None) -> bool:
+    """Return whether the caller is a cancelled task that carries on, as after `wait_for` on Python 3.11."""
+    is_that_task = asyncio.current_task() is cancelled_task  # another task may send to many streams
+    is_cleaning_up = sys.exception() is not None  # a second cancellation would end its `finally` early
+    return is_that_task and not is_cleaning_up
 
 
 def _is_event_stream(headers: list[tuple[bytes, bytes]]) -> bool:
