@@ -17,7 +17,7 @@ from sims.experiments.experiment import Row, Scale
 from sims.measures.rows import number, numbers
 
 RUNS = click.Option(
-    ["--runs"], type=click.IntRange(1), help="Run the experiment this many times, and tabulate the ranges."
+    ["--runs"], type=click.IntRange(1), help="Run each condition with this many seeds, up to --repetitions."
 )
 SEED_STRIDE = 1000
 """The distance between the seeds of two runs. It exceeds the number of seeds that one run uses."""
