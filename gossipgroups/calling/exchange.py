@@ -158,6 +158,8 @@ class Exchange:
             self._connect_timeout = min(2 * self._connect_timeout, self._patience)
             # Otherwise every probe of a distant member would time out too, and it would be avoided for ever.
             self.call.member.connect_timeout = self._connect_timeout
+            if self._holds_session(self.call.member):
+                return self.remaining > 0  # another member's 404 would end a session that may be intact
         if not is_timeout or self.remaining <= 0:
             self._refusing.add(self.call.member)
         return has_attempts or self.remaining > 0
@@ -211,11 +213,14 @@ class Exchange:
         """Return a session's member. If that is gone, another's 404 tells the client to start anew."""
         # A tool that is finishing on a member that has left may still need the client's answers.
         for call, its_session in self._route.session_posts.copy().items():
-            if its_session == session and call.member not in self._tried and not call.lost.done():
+            if its_session == session and call.member not in self._refusing and not call.lost.done():
                 return call.member
-        issuers = [member for member in members if session.startswith(prefix_of(member.name))]
+        issuers = [member for member in members if self._holds_session(member)]
         accepted, _ = find_accepted(issuers, self._route.where)
         return accepted[0] if accepted else None
+
+    def _holds_session(self, member: Member) -> bool:
+        return self._session is not None and self._session.startswith(prefix_of(member.name))
 
     def _is_unsent(self, error: BaseException) -> bool:
         # An inner transport with retries of its own may fail to connect after it has sent the request.

@@ -44,6 +44,39 @@ async def test_requests_are_spread_and_an_unsent_post_goes_elsewhere(world, http
     assert "listens on 127.0.0.1" in caplog.text
 
 
+@pytest.mark.parametrize("is_draining", [False, True])
+@simulated
+async def test_mcp_session_survives_connections_that_time_out(world, is_draining):
+    congested = set()
+
+    async def answer(request):
+        host = request.url.host
+        if host in congested:
+            await asyncio.sleep(request.extensions["timeout"]["connect"])
+            raise httpx2.ConnectTimeout("")
+        await asyncio.sleep(float(request.url.query or 0))
+        is_known = request.headers.get("mcp-session-id") in (None, host)
+        return httpx2.Response(200 if is_known else 404, text=host, headers={"mcp-session-id": host})
+
+    async def program(coordinator):
+        async with client_of(httpx2, coordinator, 5, transport=httpx2.MockTransport(answer)) as client:
+            first = await client.post("/")
+            client.headers["mcp-session-id"] = first.headers["mcp-session-id"]
+            tool = asyncio.create_task(client.post("/?10" if is_draining else "/"))
+            world.servers[first.extensions["member_id"]].should_exit = is_draining
+            await asyncio.sleep(1)
+            congested.add(first.text)
+            with pytest.raises(httpx2.ConnectTimeout, match="nothing was sent"):
+                await client.post("/")
+            congested.clear()
+            assert (await client.post("/")).status_code == 200
+            await tool
+
+    world.serve("a")
+    world.serve("b")
+    await world.call(program)
+
+
 @simulated
 async def test_member_whose_connections_take_long_is_not_avoided_for_ever(world):
     async def connect_slowly_to_b(request):
