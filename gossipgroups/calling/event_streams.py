@@ -16,6 +16,8 @@ from gossipgroups.calling.loops import TimeLimit
 Send = Callable[[Any], Awaitable[None]]
 
 MEDIA_TYPE = b"text/event-stream"
+SCOPE_MARK = "gossipgroups.event_stream"
+"""A key in the scope of an event stream. It outlasts the request, as the stream's unsent data may."""
 
 
 class EventStreams:
@@ -44,6 +46,7 @@ class EventStreams:
                 headers = list(message.get("headers", ()))  # they may be an iterator
                 message = {**message, "headers": headers}
                 if _is_event_stream(headers):
+                    scope[SCOPE_MARK] = True
                     self._add(limit, client)
             if not limit.has_expired:  # a `finally` in the application must not complete the body
                 await send(message)

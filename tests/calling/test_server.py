@@ -111,6 +111,37 @@ async def test_stream_whose_client_has_stopped_reading_does_not_prevent_the_exit
     await world.call(frozen_client)
 
 
+@pytest.mark.parametrize("headers", [b"", UPGRADE], ids=["events", "websocket"])
+@pytest.mark.parametrize("pause", [6, 11], ids=["slow client", "frozen client"])
+@simulated
+async def test_stream_that_has_ended_can_be_read_until_the_limit(world, headers, pause):
+    data = bytes(8_000_000) + b"the end"
+
+    async def send_at_once(scope, receive, send):
+        if scope["type"] == "websocket":
+            await receive()
+            await send({"type": "websocket.accept"})
+            await send({"type": "websocket.send", "bytes": data})
+        else:
+            await send(START_EVENTS)
+            await send({"type": "http.response.body", "body": data})
+
+    async def late_reader(coordinator):
+        reader, writer = await asyncio.open_connection("a", world.servers["a"].capabilities["port"])
+        writer.write(b"GET / HTTP/1.1\r\nHost: a\r\n" + headers + b"\r\n")
+        world.servers["a"].should_exit = True
+        await asyncio.sleep(pause)
+        is_in_time = pause < 8
+        if is_in_time:
+            assert b"the end" in (await reader.read())[-100:]
+            await asyncio.sleep(0.5)
+        assert "a" in world.exits
+        writer.close()
+
+    world.serve("a", send_at_once)
+    await world.call(late_reader)
+
+
 @simulated
 async def test_event_stream_that_swallows_its_cancellation_is_cut_off_and_can_clean_up(world, caplog):
     stages = []
