@@ -7,18 +7,14 @@ import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
-from datetime import UTC, datetime, timedelta
 
 import httpx
 import httpx2
 import pytest
-from cryptography import x509
-from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec
 
 from gossipgroups import InvalidValue, get_coordinator
 from gossipgroups.calling import AsyncGroupTransport, GroupTransport, Server
-from tests.calling.world import GROUP, config_of, reply
+from tests.calling.world import GROUP, config_of, reply, trusting
 from tests.support.process import run, spawned
 from tests.support.waiting import LIMIT, wait_until
 
@@ -29,27 +25,6 @@ URL = "gossip:///calls?bind=127.0.0.1:0"
 def coordinator():
     with get_coordinator(URL, "client", seeds=()) as coordinator:
         yield coordinator
-
-
-@pytest.fixture
-def certificate(tmp_path):
-    """A file with a key, and a self-signed certificate for the group's name."""
-    key, now = ec.generate_private_key(ec.SECP256R1()), datetime.now(UTC)
-    name = x509.Name.from_rfc4514_string(f"CN={GROUP}")
-    builder = x509.CertificateBuilder(name, name, key.public_key(), 1, now - timedelta(1), now + timedelta(1))
-    builder = builder.add_extension(x509.SubjectAlternativeName([x509.DNSName(GROUP)]), critical=False)
-    pem = serialization.Encoding.PEM
-    private = key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
-    (path := tmp_path / "agents.pem").write_bytes(
-        private + builder.sign(key, hashes.SHA256()).public_bytes(pem)
-    )
-    return path
-
-
-def trusting(certificate):
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.load_verify_locations(certificate)
-    return context
 
 
 def mocked(coordinator, handler, http=httpx2, **options):

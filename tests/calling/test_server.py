@@ -14,7 +14,7 @@ from starlette.responses import Response
 
 from gossipgroups import GossipError, InvalidValue, MemberAlreadyJoined, get_coordinator
 from gossipgroups.calling import Server, advertised
-from tests.calling.world import GROUP, client_of, config_of, simulated
+from tests.calling.world import GROUP, client_of, config_of, simulated, trusting
 
 
 async def event_source(scope, receive, send):
@@ -140,6 +140,32 @@ async def test_stream_that_has_ended_can_be_read_until_the_limit(world, headers,
 
     world.serve("a", send_at_once)
     await world.call(late_reader)
+
+
+@pytest.mark.parametrize("stays_open", [False, True])
+@simulated
+async def test_unread_tls_websocket_does_not_delay_the_exit(world, certificate, stays_open):
+    async def send_unread(scope, receive, send):
+        await receive()
+        await send({"type": "websocket.accept"})
+        await send({"type": "websocket.send", "bytes": bytes(1_000_000)})
+        if stays_open:
+            await receive()
+
+    async def frozen_client(coordinator):
+        server = world.servers["a"]
+        _, writer = await asyncio.open_connection(
+            "a", server.capabilities["port"], ssl=trusting(certificate), server_hostname=GROUP
+        )
+        writer.transport.pause_reading()
+        writer.write(b"GET / HTTP/1.1\r\nHost: a\r\n" + UPGRADE + b"\r\n")
+        server.should_exit = True
+        await asyncio.sleep(10)
+        assert "a" in world.exits
+        writer.transport.abort()
+
+    world.serve("a", send_unread, config={"ssl_certfile": certificate})
+    await world.call(frozen_client)
 
 
 @simulated

@@ -2,6 +2,7 @@
 
 import asyncio
 import inspect
+import ssl
 from contextlib import suppress
 
 import trio
@@ -27,6 +28,12 @@ def client_of(http, coordinator, timeout=None, **options):
 def config_of(app, **options):
     defaults = {"host": "0.0.0.0", "port": 0, "log_config": None, "lifespan": "off", "interface": "asgi3"}
     return uvicorn.Config(app, **defaults | options)
+
+
+def trusting(certificate):
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.load_verify_locations(certificate)
+    return context
 
 
 async def read_body(receive):

@@ -1,0 +1,60 @@
+"""Recognises the streams among a uvicorn server's connections, and aborts them."""
+
+from __future__ import annotations
+
+import socket
+from contextlib import suppress
+from typing import Any
+
+from gossipgroups.calling.event_streams import SCOPE_MARK
+
+
+class Stream:
+    """The connection of a WebSocket or an event stream. Create this before uvicorn's shutdown.
+
+    That shutdown can close a transport twice. asyncio's TLS transport then ignores `abort`, and raises
+    `AttributeError` from other methods, so only the socket can still end the connection.
+    """
+
+    def __init__(self, connection: Any) -> None:
+        self.connection = connection
+        self._socket: Any = None
+        with suppress(AttributeError):  # already closed twice, so asyncio ends it within 30 s
+            self._socket = connection.transport.get_extra_info("socket")
+
+    def abort_if_closing(self) -> None:
+        """Drop the connection, and wake a task that waits to send, which older uvicorns leave waiting."""
+        transport = self.connection.transport
+        if not transport.is_closing():  # with HTTP/2, other requests may still use it
+            return
+        try:
+            _, high_water = transport.get_write_buffer_limits()
+        except AttributeError:
+            self._shut_down_socket()
+            return
+        is_paused = transport.get_write_buffer_size() > high_water
+        transport.abort()
+        if is_paused:
+            self.connection.resume_writing()
+
+    def _shut_down_socket(self) -> None:
+        if self._socket is not None:
+            with suppress(OSError):  # the client has reset it
+                self._socket.shutdown(socket.SHUT_RDWR)
+
+
+def is_websocket(connection: object) -> bool:
+    """Judge by the ASGI scope, because the configured protocol may be a factory instead of a class."""
+    return _scope_of(connection).get("type") == "websocket"
+
+
+def carries_events(connection: object, event_clients: set[Any]) -> bool:
+    """Return whether a connection is from one of these clients, or its latest reply is an event stream."""
+    has_open_stream = getattr(connection, "client", ()) in event_clients
+    return has_open_stream or SCOPE_MARK in _scope_of(connection)
+
+
+def _scope_of(connection: object) -> dict[str, Any]:
+    """Return the ASGI scope of a connection's latest request, which is empty with HTTP/2."""
+    scope = getattr(connection, "scope", None)
+    return scope if isinstance(scope, dict) else {}
