@@ -40,7 +40,7 @@ class Route:
     key: Callable[[Any], OwnedKey | None] | None
     has_default_pools: bool
     session_posts: dict[Call, str] = field(default_factory=dict)
-    """The open POSTs that belong to an MCP session, with its id."""
+    """The sent, open POSTs that belong to an MCP session, with its id."""
 
 
 class Exchange:
@@ -99,8 +99,6 @@ class Exchange:
         self.call = self._router.begin(member, now)
         self._connect_timeout = max(self._connect_timeout, member.connect_timeout)
         self._is_connecting = self._has_sent = self._has_outcome = False
-        if self._session is not None and self._request.method == "POST":
-            self._route.session_posts[self.call] = self._session
         return True
 
     def outgoing_request(self, trace: Callable[[str, Any], object]) -> Any:
@@ -131,6 +129,7 @@ class Exchange:
             self._is_connecting = True
         elif event.endswith(".send_request_headers.started"):
             self._has_sent = True
+            self._note_session_post()
             if self._may_stop_tracing:
                 self._extensions.pop("trace", None)  # eight more events would follow
 
@@ -168,6 +167,7 @@ class Exchange:
 
     def accept(self, response: Any) -> None:
         """Note the status and the headers of the member's reply."""
+        self._note_session_post()  # an inner transport may not report its progress
         name = self.call.member.name
         response.extensions["member_id"] = name
         if (failure := failure_of_status(response.status_code)) is not None:
@@ -218,6 +218,11 @@ class Exchange:
         issuers = [member for member in members if self._holds_session(member)]
         accepted, _ = find_accepted(issuers, self._route.where)
         return accepted[0] if accepted else None
+
+    def _note_session_post(self) -> None:
+        """Call this only after sending, or unsent POSTs would keep each other with a member that is gone."""
+        if self._session is not None and self._request.method == "POST":
+            self._route.session_posts[self.call] = self._session
 
     def _holds_session(self, member: Member) -> bool:
         return self._session is not None and self._session.startswith(prefix_of(member.name))

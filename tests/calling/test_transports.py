@@ -44,33 +44,57 @@ async def test_requests_are_spread_and_an_unsent_post_goes_elsewhere(world, http
     assert "listens on 127.0.0.1" in caplog.text
 
 
-@pytest.mark.parametrize("is_draining", [False, True])
-@simulated
-async def test_mcp_session_survives_connections_that_time_out(world, is_draining):
-    congested = set()
+def session_client(coordinator, unreachable):
+    """Return a client of members that each issue one session. Connections to some hosts time out."""
 
     async def answer(request):
         host = request.url.host
-        if host in congested:
+        if host in unreachable:
             await asyncio.sleep(request.extensions["timeout"]["connect"])
             raise httpx2.ConnectTimeout("")
+        await request.extensions["trace"]("http11.send_request_headers.started", {})
         await asyncio.sleep(float(request.url.query or 0))
         is_known = request.headers.get("mcp-session-id") in (None, host)
         return httpx2.Response(200 if is_known else 404, text=host, headers={"mcp-session-id": host})
 
+    return client_of(httpx2, coordinator, 5, transport=httpx2.MockTransport(answer))
+
+
+@pytest.mark.parametrize("is_draining", [False, True])
+@simulated
+async def test_mcp_session_survives_connections_that_time_out(world, is_draining):
     async def program(coordinator):
-        async with client_of(httpx2, coordinator, 5, transport=httpx2.MockTransport(answer)) as client:
+        async with session_client(coordinator, unreachable := set()) as client:
             first = await client.post("/")
             client.headers["mcp-session-id"] = first.headers["mcp-session-id"]
             tool = asyncio.create_task(client.post("/?10" if is_draining else "/"))
             world.servers[first.extensions["member_id"]].should_exit = is_draining
             await asyncio.sleep(1)
-            congested.add(first.text)
+            unreachable.add(first.text)
             with pytest.raises(httpx2.ConnectTimeout, match="nothing was sent"):
                 await client.post("/")
-            congested.clear()
+            unreachable.clear()
             assert (await client.post("/")).status_code == 200
             await tool
+
+    world.serve("a")
+    world.serve("b")
+    await world.call(program)
+
+
+@simulated
+async def test_unsent_posts_keep_no_mcp_session_with_a_member_that_has_left(world):
+    async def program(coordinator):
+        async with session_client(coordinator, unreachable := set()) as client:
+            first = await client.post("/")
+            client.headers["mcp-session-id"] = first.headers["mcp-session-id"]
+            unreachable.add(first.text)
+            connecting = asyncio.create_task(client.post("/"))
+            world.servers[first.extensions["member_id"]].should_exit = True
+            await asyncio.sleep(1)
+            with anyio.fail_after(0.1):
+                assert (await client.post("/")).status_code == 404
+            assert (await connecting).status_code == 404
 
     world.serve("a")
     world.serve("b")
