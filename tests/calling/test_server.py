@@ -14,7 +14,7 @@ from starlette.responses import Response
 
 from gossipgroups import GossipError, InvalidValue, MemberAlreadyJoined, get_coordinator
 from gossipgroups.calling import Server, advertised
-from tests.calling.world import GROUP, client_of, config_of, simulated, trusting
+from tests.calling.world import GROUP, client_of, config_of, reply, simulated, trusting
 
 
 async def event_source(scope, receive, send):
@@ -140,6 +140,52 @@ async def test_stream_that_has_ended_can_be_read_until_the_limit(world, headers,
 
     world.serve("a", send_at_once)
     await world.call(late_reader)
+
+
+async def send_events_or_wait(scope, receive, send):
+    """Sends a large event stream at once, or replies to /slow after 6 s."""
+    if scope["path"] == "/slow":
+        await asyncio.sleep(6)
+        await reply(send, "done")
+    else:
+        await send(START_EVENTS)
+        await send({"type": "http.response.body", "body": bytes(8_000_000) + b"the end"})
+
+
+@asynccontextmanager
+async def stop_after_a_slow_request(world, **tls):
+    """Begin a stop with an unread event stream and a slow request, and yield the stream's reader."""
+    server, writers = world.servers["a"], []
+    for path in (b"/slow", b"/"):
+        reader, writer = await asyncio.open_connection("a", server.capabilities["port"], **tls)
+        writer.write(b"GET " + path + b" HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")
+        writers.append(writer)
+    server.should_exit = True
+    yield reader
+    for writer in writers:
+        writer.transport.abort()
+
+
+@simulated
+async def test_slow_request_does_not_shorten_the_limit_of_a_stream(world):
+    async def late_reader(coordinator):
+        async with stop_after_a_slow_request(world) as reader:
+            await asyncio.sleep(10)
+            assert b"the end" in (await reader.read())[-100:]
+
+    world.serve("a", send_events_or_wait, config={"timeout_graceful_shutdown": 12})
+    await world.call(late_reader)
+
+
+@simulated
+async def test_tls_stream_that_is_closing_before_the_stop_does_not_delay_the_exit(world, certificate):
+    async def frozen_client(coordinator):
+        async with stop_after_a_slow_request(world, ssl=trusting(certificate), server_hostname=GROUP):
+            await asyncio.sleep(10)
+            assert "a" in world.exits
+
+    world.serve("a", send_events_or_wait, config={"ssl_certfile": certificate})
+    await world.call(frozen_client)
 
 
 @pytest.mark.parametrize("stays_open", [False, True])
