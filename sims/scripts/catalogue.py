@@ -56,7 +56,7 @@ SCRIPTS = {
         "sims.experiments.churn": Script("continuous joins and leaves", 40 * MINUTE, 20),
         "sims.experiments.floods": Script("floods of hosted members", 3 * MINUTE, 3),
         "sims.experiments.deployment": Script("deployments of up to 2,000 nodes", HOURS, 5),
-        "sims.experiments.large_job": Script("one job on hundreds of nodes", 20 * MINUTE, 10),
+        "sims.experiments.large_job": Script("one job on hundreds of nodes", 40 * MINUTE, 10),
         "sims.experiments.rollout": Script("shards that are slow to load", 20 * MINUTE, 10),
         "sims.experiments.updates": Script("continuous capability updates", 20 * MINUTE, 10),
         "sims.experiments.detection": Script("crashes under loss and stalls", HOURS, 30),
