@@ -101,7 +101,7 @@ SCRIPTS = {
             "--seconds 2",
         ),
         "sims.capacity": Script("memory of full tables", 20),
-        "sims.startup": Script("CPU time until a process has joined", 20),
+        "sims.startup": Script("CPU time of a start and join", 30),
         "sims.cost": Script("CPU time per datagram", 2 * MINUTE, 15, "--nodes 16 --runs 3"),
         "sims.sealing": Script("the cost of encryption", 3 * MINUTE, 20, "--nodes 8 --seconds 3 --runs 1"),
         "sims.speed": Script("the simulator's speed", 2 * MINUTE, 10, "--large 200"),
