@@ -122,17 +122,32 @@ def test_last_release_without_hosting_sees_watches_and_removes_hosted_members(tm
         assert new["failed"] == {"y": "no handler"}
 
 
+def drops_during_starts(group: Cluster) -> dict[str, dict[str, int]]:
+    """Return each process's drop counts, and assert that only the race of a start has caused them.
+
+    A new node that has learnt of a peer from its seed may reach that peer before its own register does.
+    """
+    drops = drops_of(group)
+    for process, counts in drops.items():
+        assert counts.keys() <= {"unproved"}, f"{process} dropped datagrams"
+    return drops
+
+
+def drops_of(group: Cluster) -> dict[str, dict[str, int]]:
+    return {str(process): process.do("refused") for process in group.running.values()}
+
+
 def check_ask(group: Cluster, sender: str) -> None:
     """Assert that `ask` immediately reports members before 0.3.0 as unsupported, and that none drops data."""
     expected = {
         member_id: "no handler" if process.release.name in (*SINCE_0_3, PRESENT.name) else "unsupported"
         for member_id, process in group.running.items()
     }
+    earlier_drops = drops_during_starts(group)
     # A call that waited for its timeout would outlast the wait for this command.
     assert group.running[sender].do("ask", GROUP, "echo", None, 10 * LIMIT)["failed"] == expected
     group.update(sender, {"after": token_hex(4)})  # a barrier: it arrives after the call's datagrams
-    for process in group.running.values():
-        assert process.do("refused") == {}, f"{process} dropped datagrams"
+    assert drops_of(group) == earlier_drops
 
 
 @linux_only
