@@ -22,11 +22,9 @@ class Stream:
         with suppress(AttributeError):  # already closed twice, so asyncio ends it within 30 s
             self._socket = connection.transport.get_extra_info("socket")
 
-    def abort_if_closing(self) -> None:
+    def abort(self) -> None:
         """Drop the connection, and wake a task that waits to send, which older uvicorns leave waiting."""
         transport = self.connection.transport
-        if not transport.is_closing():  # with HTTP/2, other requests may still use it
-            return
         try:
             _, high_water = transport.get_write_buffer_limits()
         except AttributeError:
@@ -41,6 +39,11 @@ class Stream:
         if self._socket is not None:
             with suppress(OSError):  # the client has reset it
                 self._socket.shutdown(socket.SHUT_RDWR)
+
+
+def is_closing(connection: Any) -> bool:
+    """Return whether a connection only waits for its client to read the remaining data."""
+    return bool(connection.transport.is_closing())
 
 
 def is_websocket(connection: object) -> bool:

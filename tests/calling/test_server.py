@@ -114,7 +114,8 @@ async def test_stream_whose_client_has_stopped_reading_does_not_prevent_the_exit
 @pytest.mark.parametrize("headers", [b"", UPGRADE], ids=["events", "websocket"])
 @pytest.mark.parametrize("pause", [6, 11], ids=["slow client", "frozen client"])
 @simulated
-async def test_stream_that_has_ended_can_be_read_until_the_limit(world, headers, pause):
+async def test_stream_that_has_ended_can_be_read_until_the_limit(world, headers, pause, caplog):
+    is_in_time = pause < 8
     data = bytes(8_000_000) + b"the end"
 
     async def send_at_once(scope, receive, send):
@@ -131,7 +132,6 @@ async def test_stream_that_has_ended_can_be_read_until_the_limit(world, headers,
         writer.write(b"GET / HTTP/1.1\r\nHost: a\r\n" + headers + b"\r\n")
         world.servers["a"].should_exit = True
         await asyncio.sleep(pause)
-        is_in_time = pause < 8
         if is_in_time:
             assert b"the end" in (await reader.read())[-100:]
             await asyncio.sleep(0.5)
@@ -140,6 +140,25 @@ async def test_stream_that_has_ended_can_be_read_until_the_limit(world, headers,
 
     world.serve("a", send_at_once)
     await world.call(late_reader)
+    assert caplog.text.count("unread data") == (0 if is_in_time else 1)
+
+
+@simulated
+async def test_unread_download_that_delays_the_exit_is_reported_once_and_stays_whole(world, caplog):
+    async def download(scope, receive, send):
+        await Response(bytes(8_000_000) + b"the end")(scope, receive, send)
+
+    async def late_reader(coordinator):
+        reader, writer = await asyncio.open_connection("a", world.servers["a"].capabilities["port"])
+        writer.write(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n")
+        world.servers["a"].should_exit = True
+        await asyncio.sleep(11)
+        assert (await reader.read()).endswith(b"the end")
+        writer.close()
+
+    world.serve("a", download)
+    await world.call(late_reader)
+    assert caplog.text.count("1 connections with unread data after 8 s") == 1
 
 
 async def send_events_or_wait(scope, receive, send):
