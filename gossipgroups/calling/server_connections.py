@@ -1,8 +1,9 @@
-"""Recognises the streams among a uvicorn server's connections, and aborts them."""
+"""Recognises the connections that would delay a uvicorn server's stop, and ends them."""
 
 from __future__ import annotations
 
 import socket
+from collections.abc import Iterable
 from contextlib import suppress
 from typing import Any
 
@@ -41,8 +42,30 @@ class Stream:
                 self._socket.shutdown(socket.SHUT_RDWR)
 
 
+def finish_tls_closes(connections: Iterable[Any]) -> None:
+    """Stop waiting for the clients of closing TLS connections to confirm the close.
+
+    The event loop waits 30 s for their `close_notify`, which an idle connection pool never sends. At the end
+    of the input it gives up, but still sends what TLS has passed on. An abort would discard that.
+    """
+    for connection in filter(is_closing, connections):
+        transport = connection.transport
+        with suppress(AttributeError, OSError):  # closed twice, or already gone
+            is_encrypted = transport.get_extra_info("sslcontext") is not None
+            if is_encrypted and transport.get_write_buffer_size() == 0:
+                _end_input(transport.get_extra_info("socket"))
+
+
+def _end_input(transport_socket: Any) -> None:
+    try:
+        transport_socket.shutdown(socket.SHUT_RD)
+    except TypeError:  # uvloop's wrapper refuses the method
+        with transport_socket.dup() as duplicate:
+            duplicate.shutdown(socket.SHUT_RD)
+
+
 def is_closing(connection: Any) -> bool:
-    """Return whether a connection only waits for its client to read the remaining data."""
+    """Return whether a connection was closed, although it may still have data to send."""
     return bool(connection.transport.is_closing())
 
 

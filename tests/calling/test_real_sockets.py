@@ -61,6 +61,32 @@ def test_thread_calls_a_server_in_another_thread_over_tls_and_ipv6(certificate, 
     assert "listens on" not in caplog.text
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("loop", ["asyncio", "uvloop"])
+def test_tls_stop_waits_for_a_late_reader_but_not_for_idle_connections(coordinator, certificate, loop):
+    body = "x" * 8_000_000
+
+    async def download(scope, receive, send):
+        await reply(send, body)
+
+    config = config_of(download, host="127.0.0.1", ssl_certfile=certificate)
+    server, run_loop = Server(config, coordinator, GROUP), pytest.importorskip(loop).run
+    inner = httpx2.HTTPTransport(verify=trusting(certificate))
+    transport = GroupTransport(coordinator, GROUP, transport=inner)
+    with ThreadPoolExecutor() as threads, httpx2.Client(transport=transport, timeout=LIMIT) as client:
+        serving = threads.submit(run_loop, server.serve())
+        try:
+            with client.stream("GET", "https://agents") as unread:
+                client.get("https://agents")  # its connection stays in the pool
+                server.should_exit = True
+                # Without the server's help, both connections would end together, by a timeout.
+                wait_until(lambda: len(server.server_state.connections) < 2)
+                assert len(unread.read()) == len(body)
+        finally:
+            server.should_exit = True
+    serving.result()
+
+
 MEMBER = """
 import sys, gossipgroups
 with gossipgroups.get_coordinator(sys.argv[1], "a") as coordinator:

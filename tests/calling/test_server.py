@@ -207,6 +207,24 @@ async def test_tls_stream_that_is_closing_before_the_stop_does_not_delay_the_exi
     await world.call(frozen_client)
 
 
+@pytest.mark.parametrize(("path", "duration"), [("/", 1), ("/slow", 6)], ids=["idle", "in use"])
+@simulated
+async def test_pooled_tls_connection_does_not_delay_the_exit(world, certificate, caplog, path, duration):
+    async def pooled_client(coordinator):
+        inner = httpx2.AsyncHTTPTransport(verify=trusting(certificate))
+        async with client_of(httpx2, coordinator, transport=inner) as client:
+            call = asyncio.create_task(client.get(f"https://{GROUP}{path}"))
+            await asyncio.sleep(0.5)
+            world.servers["a"].should_exit = True
+            await asyncio.sleep(duration + 1)
+            assert (await call).is_success
+            assert "a" in world.exits
+
+    world.serve("a", send_events_or_wait, config={"ssl_certfile": certificate})
+    await world.call(pooled_client)
+    assert "still has" not in caplog.text
+
+
 @pytest.mark.parametrize("stays_open", [False, True])
 @simulated
 async def test_unread_tls_websocket_does_not_delay_the_exit(world, certificate, stays_open):
