@@ -109,6 +109,8 @@ def pytest_itemcollected(item):
         item.add_marker(pytest.mark.long)
     if path.startswith(HARNESS_SUITES) and not item.nodeid.startswith(GOAL_TESTS):
         item.add_marker(pytest.mark.harness)
+    if item.get_closest_marker("extended"):
+        item.add_marker(pytest.mark.long)
     if SEED_SHIFT and item.get_closest_marker("stored_output"):
         item.add_marker(pytest.mark.skip("the seeds are shifted"))
 

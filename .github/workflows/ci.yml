@@ -30,7 +30,7 @@ jobs:
       - name: Install the other versions of Python
         run: |
           pip install uv
-          uv python install 3.12 3.13 3.14 3.15
+          uv python install 3.13 3.14 3.15
           uv python dir --bin >> "$GITHUB_PATH"
       - run: .ci/run
         env:

@@ -82,7 +82,7 @@ def library_threads():
     return {thread for thread in threading.enumerate() if thread.name.startswith("gossipgroups")}
 
 
-@pytest.fixture(params=["first coordinator", "second coordinator"])
+@pytest.fixture(params=["first coordinator", pytest.param("second coordinator", marks=pytest.mark.extended)])
 def check_cleanup(request, monkeypatch):
     """Yield a function that waits until all nodes and threads that the test started are gone."""
     handles, register = [], NodeHandle.register_abort

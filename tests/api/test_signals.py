@@ -63,7 +63,7 @@ def streams(one: BlockingCoordinator) -> None:
 
 @pytest.mark.long
 @pytest.mark.usefixtures("untraced")
-@pytest.mark.parametrize("call", [changes, watches, streams])
+@pytest.mark.parametrize("call", [changes, pytest.param(watches, marks=pytest.mark.extended), streams])
 def test_signal_handler_can_await_a_result_at_any_line(call: Callable[[Any], None]) -> None:
     with get_coordinator("gossip:///signals?preset=local", "one") as one:
         one.watch_join_group("other", lambda event: None)

@@ -210,7 +210,7 @@ def test_directories_equal_the_group(host, schedule, keepers, loads, moves):
     check_directories(host, schedule, keepers, loads, moves)
 
 
-@pytest.mark.long
+@pytest.mark.extended
 @pytest.mark.timeout(1800)
 @hosts()
 @settings(PATIENT, max_examples=int(os.environ.get("GOSSIPGROUPS_DIRECTORIES", "6")))

@@ -205,9 +205,14 @@ def test_tooz_watch_sees_tooz_group_join_and_leave() -> None:
 
 
 @pytest.mark.long
-def test_property_test_passes_and_prints_reproducer_for_injected_bug(monkeypatch) -> None:
+def test_property_test_passes(monkeypatch) -> None:
     monkeypatch.setenv("CI", "true")  # makes hypothesis deterministic in the example's process
     assert run("property_test.py", "--schedules", "5")[-1].startswith("passed 5 fault schedules: every shard")
+
+
+@pytest.mark.extended
+def test_property_test_prints_reproducer_for_injected_bug(monkeypatch) -> None:
+    monkeypatch.setenv("CI", "true")
     command = [sys.executable, str(EXAMPLES / "property_test.py"), "--defect"]
     found = subprocess.run(command, capture_output=True, text=True, timeout=4 * LIMIT, check=False)
     assert found.returncode == 1

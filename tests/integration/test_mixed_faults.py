@@ -99,6 +99,7 @@ class Faults:
         self.network.line = Line()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", range(1, 1 + int(os.environ.get("GOSSIPGROUPS_MIXED_FAULTS", "1"))))
 async def test_thirty_hosts_converge_after_mixed_faults(seed: int, autojump_clock: MockClock) -> None:
     agents: dict[str, Agent] = {}

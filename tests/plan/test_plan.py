@@ -187,7 +187,7 @@ def test_wait_combines_uniform_period_with_delays() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("connections", [0, 3])
+@pytest.mark.parametrize("connections", [pytest.param(0, marks=pytest.mark.extended), 3])
 def test_predictions_match_a_short_simulation(connections: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(PRESETS, "lan", lambda: Config.lan().but(connections=connections))
     # Without TCP, the time to the next probe spreads a crash's detection over a whole period.

@@ -378,7 +378,7 @@ def test_sequence_times_only_its_last_fault():
     assert figures["errors"] == figures["failed"] == 0
 
 
-@pytest.mark.long
+@pytest.mark.harness
 @pytest.mark.parametrize(
     ("release", "commit", "cluster"),
     [("0.4.0", SINCE_0_4[0], "routed6"), ("0.4.0", SINCE_0_4[0], "faults3"), (NEWEST, SINCE_0_4[-1], "job6")],
