@@ -54,6 +54,7 @@ def changes_of(program):
     return [json.loads(line) for line in result.stdout.splitlines()]
 
 
+@pytest.mark.long
 def test_only_a_started_coordinator_installs_hooks_and_only_once():
     program = """
 from gossipgroups import *
@@ -70,6 +71,7 @@ for _ in range(2):
     assert changes_of(program) == [on_import, ["exit hooks", "gc.callbacks", "threading._shutdown"], []]
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not hasattr(signal, "setitimer"), reason="needs interval timers")
 def test_collections_discard_no_exception_of_a_signal_handler():
     program = """

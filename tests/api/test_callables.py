@@ -114,6 +114,7 @@ def check_log(caplog, failures):
     assert not any(PASSWORD in f"{record.getMessage()} {record.args}" for record in caplog.records)
 
 
+@pytest.mark.long
 @every_callable
 @simulated("trio", "asyncio", "threads")
 async def test_callback_handler_and_job_run_and_fail_without_showing_data(host, make, caplog, monkeypatch):
@@ -138,6 +139,7 @@ async def test_callback_handler_and_job_run_and_fail_without_showing_data(host, 
     check_log(caplog, 3)
 
 
+@pytest.mark.long
 @every_callable
 @simulated("trio", "asyncio", "threads")
 async def test_seed_function_and_on_ready_run(host, make, caplog):
@@ -156,6 +158,7 @@ async def test_seed_function_and_on_ready_run(host, make, caplog):
     assert "failed" not in caplog.text
 
 
+@pytest.mark.long
 @every_callable
 def test_tooz_callback_runs_and_fails_without_showing_data(make, caplog, own_runtime_directory):
     coordination = pytest.importorskip("tooz.coordination", reason="the extra 'tooz' is not installed")
@@ -177,6 +180,7 @@ def test_tooz_callback_runs_and_fails_without_showing_data(make, caplog, own_run
     check_log(caplog, 1)
 
 
+@pytest.mark.long
 @every_callable
 def test_simulations_take_it_as_a_program_and_a_check(make, monkeypatch):
     program = make(lambda *host: trio.Event().wait())

@@ -228,6 +228,7 @@ main()
 """
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("lab")  # skips where namespaces cannot be created
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 @pytest.mark.parametrize("module", ["click", "trio"])

@@ -85,6 +85,7 @@ def test_accuser_is_ignored_in_event_equality() -> None:
     assert NodeSuspected(*seen) == NodeSuspected(*seen, accuser="b")
 
 
+@pytest.mark.long
 async def test_partitioned_node_emits_isolated_once(
     network: SimulatedNetwork, autojump_clock: MockClock
 ) -> None:
@@ -105,6 +106,7 @@ async def test_partitioned_node_emits_isolated_once(
             seen["a"].clear()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("seed", "size", "seconds"), [(0, 3, 5), (2, 5, 3), (5, 5, 60)])
 async def test_paused_node_emits_declared_dead_after_resuming(
     autojump_clock: MockClock, seed: int, size: int, seconds: float
@@ -127,6 +129,7 @@ async def check_pause(network: SimulatedNetwork, hosts: list[str], seconds: floa
             assert not of_type(seen[host], DeclaredDead, Isolated)
 
 
+@pytest.mark.long
 async def test_node_with_outbound_traffic_blocked_emits_declared_dead(
     network: SimulatedNetwork, autojump_clock: MockClock
 ) -> None:

@@ -10,6 +10,7 @@ from gossipgroups.testing import Crash, Schedule, Start, Wait
 HOSTS = ("a", "b", "c")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("downtime", [0.01, 0.1, 0.5])
 def test_callbacks_replace_a_predecessor_that_was_visible_at_the_start(downtime):
     versions, seen, numbers = {}, {}, count()

@@ -173,6 +173,7 @@ async def test_blocking_start_returns_after_a_second(autojump_clock):
         assert notes == ["returned", "ready"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("members", "size", "mtu"), [(1, 500, 500), (5, 500, 500), (40, 500, 500), (10, 100, 1000), (50, 20, 576)]
 )
@@ -207,6 +208,7 @@ async def test_seed_that_opens_with_part_of_the_state_warns(autojump_clock, capl
             assert "starting with incomplete membership" in caplog.text
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("members", [10, 20, 40])
 async def test_start_fails_if_updates_arrive_but_large_datagrams_do_not(autojump_clock, members):
     async def update():
@@ -261,6 +263,7 @@ def break_lookups(monkeypatch, seconds, code=socket.EAI_AGAIN, delay=0.0):
     monkeypatch.setattr(SimulatedNetwork, "look_up", failing)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("delay", [0, 1000], ids=["failing", "hung"])
 @pytest.mark.parametrize("options", ["bind=a:0", "advertise=a", "advertise=a&start_alone=yes"])
 async def test_start_outlasts_an_outage_of_its_own_name(autojump_clock, monkeypatch, caplog, options, delay):

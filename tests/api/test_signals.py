@@ -78,6 +78,7 @@ def test_signal_handler_can_await_a_result_at_any_line(call: Callable[[Any], Non
         assert at > MIN_LINES
 
 
+@pytest.mark.long
 def test_signal_handler_can_stop_coordinator_at_any_line() -> None:
     at, interrupted = 1, True
     while interrupted:

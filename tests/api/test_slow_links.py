@@ -39,6 +39,7 @@ def connect(hosts, round_trip, kbit=1e9, queue=256_000):
     hosts.network.ingress["edge"] = hosts.network.egress["edge"] = line
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("members", "size", "round_trip", "kbit", "queue"),
     [
@@ -46,7 +47,7 @@ def connect(hosts, round_trip, kbit=1e9, queue=256_000):
         (300, 400, 0.4, 1e9, 256_000),
         (300, 400, 0.08, 256, 256_000),
         (200, 400, 0.08, 1000, 16_000),
-        pytest.param(3000, 10, 0.08, 256, 256_000, marks=pytest.mark.long),
+        (3000, 10, 0.08, 256, 256_000),
     ],
 )
 async def test_start_fetches_the_whole_state_about_once(
@@ -63,6 +64,7 @@ async def test_start_fetches_the_whole_state_about_once(
     assert not caplog.messages
 
 
+@pytest.mark.long
 async def test_seed_on_a_thin_link_waits_for_the_state_until_its_join_timeout(autojump_clock):
     async with data_centre(500, 400) as (hosts, _):
         connect(hosts, 0.08, 256)
@@ -70,6 +72,7 @@ async def test_seed_on_a_thin_link_waits_for_the_state_until_its_join_timeout(au
         assert len(edge.get_members("g")) == 500
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("hears_strangers", [False, True])
 async def test_seed_starts_alone_if_its_peers_vanish_during_the_download(hears_strangers, autojump_clock):
     async def send_garbage():
@@ -99,6 +102,7 @@ async def test_start_gets_past_two_near_seeds_whose_large_datagrams_are_lost(aut
         assert len(edge.get_members("g")) == 150
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("lost_at", [0.55, 0.85])
 async def test_busy_seed_does_not_postpone_the_retry_of_a_lost_request(lost_at, autojump_clock):
     """Each `AckRequest` for an unknown group causes a `Want`, which the seed answers with a short repair."""
@@ -129,6 +133,7 @@ async def test_busy_seed_does_not_postpone_the_retry_of_a_lost_request(lost_at, 
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kbit", [48, 96])  # at the lower rate, not even the first ack arrives in time
 async def test_error_says_that_the_link_is_too_slow(kbit, autojump_clock):
     async def start():
@@ -144,6 +149,7 @@ async def test_error_says_that_the_link_is_too_slow(kbit, autojump_clock):
         await hosts.network.run("edge", start)
 
 
+@pytest.mark.long
 async def test_new_process_joins_in_four_round_trips(autojump_clock):
     """One each for the cookie and the state, and two for the join to spread and converge."""
     old, new, round_trips = [f"old-{n}" for n in range(8)], [f"new-{n}" for n in range(7)], []
@@ -192,6 +198,7 @@ async def edge_and_its_leaves():
         yield hosts, leaves
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", ["cut", "pause"])
 async def test_short_outage_does_not_delay_the_detection_of_a_later_loss(fault, autojump_clock):
     async with edge_and_its_leaves() as (hosts, leaves):
@@ -209,6 +216,7 @@ async def test_short_outage_does_not_delay_the_detection_of_a_later_loss(fault, 
         assert len(leaves) == before + 1
 
 
+@pytest.mark.long
 async def test_delay_that_grows_gradually_evicts_nobody(autojump_clock):
     async with edge_and_its_leaves() as (hosts, leaves):
         for step in range(20):

@@ -65,6 +65,7 @@ async def test_convergence_times_are_recorded(autojump_clock: MockClock) -> None
         assert late["within"] == after["within"]
 
 
+@pytest.mark.long
 async def test_node_that_delays_convergence_is_named(autojump_clock: MockClock, caplog) -> None:
     async with open_coordinators(1, HOSTS) as cluster:
         # Several polls must precede the deadline, because only random ones bypass a slow root of the tree.

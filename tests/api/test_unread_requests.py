@@ -47,6 +47,7 @@ def test_failure_after_a_timed_out_wait_is_not_logged(caplog):
     assert logged(caplog) == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fails_first", [False, True])
 @pytest.mark.parametrize("how", ["awaited", "task", "unstarted task"])
 def test_failure_of_a_cancelled_wait_is_not_logged(caplog, how, fails_first):

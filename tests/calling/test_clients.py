@@ -58,6 +58,7 @@ async def test_block_outlasts_the_timeout_and_a_leave_but_not_a_lost_machine(wor
     await world.call(program, backend)
 
 
+@pytest.mark.long
 @in_both
 @simulated
 async def test_key_waits_for_its_owners_connection_unless_that_fails(world, backend, caplog):

@@ -81,6 +81,7 @@ def body_part(data):
     return {"type": "http.response.body", "body": data, "more_body": True}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("headers", [b"", UPGRADE], ids=["events", "websocket"])
 @simulated
 async def test_stream_whose_client_has_stopped_reading_does_not_prevent_the_exit(world, headers):
@@ -111,6 +112,7 @@ async def test_stream_whose_client_has_stopped_reading_does_not_prevent_the_exit
     await world.call(frozen_client)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("headers", [b"", UPGRADE], ids=["events", "websocket"])
 @pytest.mark.parametrize("pause", [6, 11], ids=["slow client", "frozen client"])
 @simulated

@@ -201,6 +201,7 @@ async def test_cancellation_is_not_lost_in_wait_for(host, work):
     assert steps == ["working", "cleaned up"]
 
 
+@pytest.mark.long
 @on(Asyncio)
 async def test_discarded_cancellation_is_repeated_but_slow_cleanup_is_not_interrupted(host):
     """All kinds of work run together, because the repetition takes a second."""

@@ -202,6 +202,7 @@ OVERLAPPING_RESTARTS = Schedule(
 )
 
 
+@pytest.mark.long
 @hosts()
 @settings(PATIENT, max_examples=2)
 @given(faults_and_restarts(), keepers(True, False), LOADS, MOVES)

@@ -72,6 +72,7 @@ async def test_handlers_run_in_the_hosts_thread_or_in_threads_of_their_own(host)
         assert [thread.name for thread in threads] == ["gossipgroups-handler"]
 
 
+@pytest.mark.long
 @on(Host, but=Polled)
 async def test_handlers_may_wait_for_their_own_requests(host):
     a, _ = members = await members_of_g(host, "a", "b")

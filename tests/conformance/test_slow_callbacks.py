@@ -33,6 +33,7 @@ async def join_and_leave(member, times=1):
         await member.leave_group("g")
 
 
+@pytest.mark.long
 @simulated(*LOOPS)
 async def test_long_queue_that_makes_progress_keeps_its_order(host, caplog):
     async with host.open("a") as a:
@@ -157,6 +158,7 @@ async def test_cancellation_that_a_call_has_handled_does_not_reach_the_next(host
     assert (log, kinds(errors)) == (["x", "y", "z"], [asyncio.CancelledError] * 2)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("seconds", "order"), [(30, [JOIN, LEAVE]), (70, [LEAVE, JOIN])])
 @simulated(*LOOPS)
 async def test_slow_call_keeps_the_order_of_other_members_for_a_minute(host, seconds, order):
@@ -246,6 +248,7 @@ async def test_callback_that_waits_for_the_opposite_event_gets_it_with_a_warning
     assert "in wait_for_leave" in record.stack
 
 
+@pytest.mark.long
 @hosts(*LOOPS, "threads")
 def test_process_pause_is_not_blamed_on_a_callback(host, caplog):
     async def program(name):
@@ -281,6 +284,7 @@ async def test_unwatch_releases_the_events_that_wait_for_its_queue(host):
         assert [(type(event), event.member_id) for event in log] == [(JOIN, "b"), (LEAVE, "a")]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("method", ["watch_group", "watch_join_group"])
 @simulated()
 async def test_callback_that_holds_up_events_is_reported_once(host, method, caplog):
@@ -296,6 +300,7 @@ async def test_callback_that_holds_up_events_is_reported_once(host, method, capl
     assert f"{__file__}:" in record.stack
 
 
+@pytest.mark.long
 @simulated()
 async def test_watch_group_gets_net_updates_after_an_overflow(host, caplog):
     async with host.open("a") as a:
@@ -310,6 +315,7 @@ async def test_watch_group_gets_net_updates_after_an_overflow(host, caplog):
     assert "net changes" in caplog.text
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("seconds", "ends_in_time"), [(1, True), (100, False)])
 @simulated("threads", "polled")
 async def test_stop_waits_a_limited_time_for_the_running_callback(host, seconds, ends_in_time, caplog):
@@ -354,6 +360,7 @@ async def test_shielded_callback_that_delays_the_stop_is_reported(host, caplog):
     assert ["in linger" in record.stack for record in caplog.records] == [True]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seconds", [1, 20])
 @pytest.mark.parametrize("added", ["never", "before", "after"])
 @simulated("asyncio", "threads", "polled")

@@ -71,6 +71,7 @@ def toggle(process, number):
     return Join(GROUP, name, NOTHING) if number % 2 else Leave(GROUP, name, own=True)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("round_trip", [0.03, 0.15])
 @pytest.mark.parametrize(
     "change",

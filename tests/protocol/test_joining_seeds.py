@@ -60,6 +60,7 @@ def test_no_node_joins_without_the_running_nodes_groups(seed, seed_lists, outage
     assert wire.run_until(have_joined, 10)
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("untraced_test")
 @pytest.mark.parametrize("topology", COLD_STARTS)
 def test_cold_start_takes_a_few_round_trips(seed, topology):
@@ -67,6 +68,7 @@ def test_cold_start_takes_a_few_round_trips(seed, topology):
     assert all_join(wire, start(wire, COLD_STARTS[topology]), 0.05)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("is_port_closed", "within"), [(True, 0.05), (False, 1.05)])
 def test_cold_start_with_a_missing_seed(seed, is_port_closed, within):
     wire = Wire(seed=seed)
@@ -137,6 +139,7 @@ def test_simulated_process_with_a_dead_seed_does_not_delay_joiners_forever(seed)
     assert joiner.node.joined
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("emptied", [0, 1])
 @pytest.mark.parametrize("lists_itself", [False, True])
 def test_list_without_other_seeds_does_not_end_a_start(seed, emptied, lists_itself):

@@ -36,6 +36,7 @@ def failures(wire: Wire) -> int:
     return sum(isinstance(event, NodeFailed) for events in wire.events.values() for event in events)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count", [2, 3, 8])
 @pytest.mark.parametrize("kind", [Wire, Published])
 def test_cluster_behind_nat_forms_and_stays_stable(kind: type[Wire], count: int) -> None:

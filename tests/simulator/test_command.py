@@ -114,6 +114,7 @@ def test_file_cannot_name_code(tmp_path: Path) -> None:
 # Membership.
 
 
+@pytest.mark.long
 def test_figures_agree_with_the_engine(tmp_path: Path) -> None:
     flags = "--nodes 4 --zones 2 --zone-latency 20ms --kill 1@1s --power-off 1@3s --duration 12s"
     ours = report(f"{flags} --schedule {tmp_path}/run.json")["phases"]
@@ -161,6 +162,7 @@ def test_majority_turns_overlap_into_idle_time() -> None:
     assert cut["idle"]["max_seconds"] >= Majority(of=3).cleanup
 
 
+@pytest.mark.long
 def test_too_few_members_leave_shards_idle_until_the_end() -> None:
     text = invoke("--nodes 2 --shards 4 --min-members 2 --kill 1@1s --duration 3s").stdout
     shards, longest, *_ = text.splitlines()[-5].removeprefix("at 1 s: kill 1 node").split()
@@ -181,6 +183,7 @@ def test_runs_are_pooled_identically_by_worker_processes() -> None:
 # Programs.
 
 
+@pytest.mark.long
 def test_program_can_use_simulated_sockets() -> None:
     found = report(f"--nodes 3 --duration 1s --program {AGENTS}:calling_node1 --backend asyncio --sockets")
     assert (found["group"], found["exceptions"], found["warnings"]) == ("readers", [], [])
@@ -207,6 +210,7 @@ def test_member_id_that_outlives_its_process_does_not_hide_the_successor() -> No
     assert (others["unrecovered_runs"], others["false_leaves"]) == (0, 0)
 
 
+@pytest.mark.long
 def test_hosts_may_stay_out_of_a_group_or_leave_it() -> None:
     flags = f"--nodes 3 --kill node1@8s --duration 10s --program {AGENTS}:in_two_groups"
     found = report(flags)
@@ -216,16 +220,19 @@ def test_hosts_may_stay_out_of_a_group_or_leave_it() -> None:
     assert not any(side["unrecovered_runs"] for phase in planners for side in phase["sides"].values())
 
 
+@pytest.mark.long
 def test_hosted_members_count_for_their_host() -> None:
     found = report(f"--nodes 3 --kill node1@2s --duration 4s --program {AGENTS}:with_hosted_members")
     assert [phase["leave_callbacks"] for phase in found["phases"]] == [0, 0, 2]
 
 
+@pytest.mark.long
 def test_job_that_never_starts_is_idle_from_its_call() -> None:
     _, steady = job_phases(f"--nodes 2 --duration 4s --program {AGENTS}:waiting_for_more")
     assert steady["idle"] == {"shards": 1, "max_seconds": 3, "shard_seconds": 3, "unfinished": 1}
 
 
+@pytest.mark.long
 def test_exceptions_have_their_host_and_time() -> None:
     result = invoke(f"--nodes 3 --duration 8s --program {AGENTS}:failing")
     assert result.exit_code == 1
@@ -245,12 +252,14 @@ def test_exception_of_a_retried_key_is_reported() -> None:
     assert "key 'acme' of job of 'readers' raised ValueError: bad tenant" in result.stdout
 
 
+@pytest.mark.long
 def test_seed_determines_a_programs_random_numbers() -> None:
     flags = f"--json --nodes 1 --duration 1s --program {AGENTS}:failing_at_random --seed"
     first, again, other = (json.loads(invoke(f"{flags} {n}").stdout)["exceptions"][0] for n in (1, 1, 2))
     assert first["time"] == again["time"] != other["time"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("flags", "warning"),
     [
@@ -265,6 +274,7 @@ def test_misleading_runs_are_flagged(flags: str, warning: str) -> None:
     assert warning in invoke(f"--nodes 2 --duration 1s --program {AGENTS}:{flags}").stderr
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("flags", "backend"), [("in_asyncio --backend trio", "asyncio"), ("in_trio --backend asyncio", "trio")]
 )
@@ -274,6 +284,7 @@ def test_wrong_back_end_gives_advice_instead_of_figures(flags: str, backend: str
     assert f"pass --backend {backend}\n" in result.stderr
 
 
+@pytest.mark.long
 def test_asyncio_program_is_recognised_by_its_failure_in_trio() -> None:
     found = report(f"--nodes 2 --duration 1s --program {AGENTS}:in_asyncio")
     assert (found["group"], found["exceptions"]) == ("readers", [])
@@ -294,6 +305,7 @@ def test_program_file_that_starts_on_import_is_refused(tmp_path: Path) -> None:
     assert "eager_agent.py, line 2" in result.stderr
 
 
+@pytest.mark.long
 def test_exit_of_a_program_does_not_prolong_the_recovery_from_a_fault() -> None:
     others = report(f"--nodes 4 --kill node4@1s --duration 3s --program {AGENTS}:failing")["phases"][2][
         "sides"
@@ -301,6 +313,7 @@ def test_exit_of_a_program_does_not_prolong_the_recovery_from_a_fault() -> None:
     assert others["recovery_seconds"]["max"] < 0.5
 
 
+@pytest.mark.long
 def test_ctrl_c_ends_the_command_quietly() -> None:
     result = invoke(f"--nodes 1 --program {AGENTS}:interrupted")
     assert (result.exit_code, result.stdout, result.stderr) == (130, "", "")

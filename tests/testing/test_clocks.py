@@ -94,6 +94,7 @@ def read_clocks():
     return {name: read() for name, read in WALL_CLOCKS.items()}
 
 
+@pytest.mark.long
 @all_backends
 def test_every_clock_is_virtual_in_a_program_and_real_afterwards(backend):
     assert result_after(30, read_clocks, backend) == dict.fromkeys(WALL_CLOCKS, EPOCH + 30)
@@ -103,6 +104,7 @@ def test_every_clock_is_virtual_in_a_program_and_real_afterwards(backend):
     assert type(datetime.now) is type(time.time) is type(len)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("generation", [None, 1])
 def test_clock_that_is_saved_between_plays_is_virtual(generation):
     result_after(0, int, "trio")
@@ -125,6 +127,7 @@ def test_default_argument_that_is_saved_between_plays_is_virtual():
     assert result_after(30, lambda clock=time.monotonic: clock(), "trio") == 30
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("item", [[], time.time, datetime], ids=["other", "clock", "class"])
 def test_search_holds_no_tuple_while_another_thread_could_run(item):
     """A thread that was building the tuple would raise SystemError. Threads switch only in Python code."""
@@ -235,6 +238,7 @@ def spin():
         pass
 
 
+@pytest.mark.long
 @async_backends
 def test_loop_that_never_waits_aborts_the_run_even_if_it_is_caught(backend, monkeypatch):
     monkeypatch.setattr(turns, "STALL_TIMEOUT", 0.4)
@@ -294,6 +298,7 @@ def test_work_in_a_thread_takes_no_virtual_time(backend):
     assert times == [0, 1, 2] * 2
 
 
+@pytest.mark.long
 @linux_only
 def test_thread_that_never_waits_aborts_the_run(monkeypatch):
     monkeypatch.setattr(turns, "STALL_TIMEOUT", 0.4)

@@ -115,6 +115,7 @@ PROGRAMS = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("program", "backend"), [(program, backend) for program in PROGRAMS for backend in PROGRAMS[program]]
 )

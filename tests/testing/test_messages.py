@@ -63,6 +63,7 @@ def slow_handler(backend, records):
     return handler
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", [Pause, Busy])
 def test_handler_starts_only_after_its_process_resumes(backend, fault):
     calls = []
@@ -115,6 +116,7 @@ def test_stop_lets_a_handler_finish(backend):
     assert records == ["started", "finished", "cleaned up"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_async", [False, True])
 @pytest.mark.parametrize("kind", [AssertionError, pytest.fail.Exception])
 def test_handler_exception_fails_the_test(backend, is_async, kind):

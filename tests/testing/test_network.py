@@ -312,6 +312,7 @@ async def test_blocking_start_is_rejected(network: SimulatedNetwork, autojump_cl
 # Faults.
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("silent", [False, True])
 async def test_crashed_member_leaves_and_can_rejoin(
     agents: Agents, silent: bool, autojump_clock: MockClock
@@ -398,6 +399,7 @@ async def test_crashed_coordinator_freezes(network: SimulatedNetwork, autojump_c
         assert [node.status for node in a.nodes() if node.name == "b"] == [Status.DEAD]
 
 
+@pytest.mark.long
 async def test_partition_converges_on_each_side_and_heals(agents: Agents, autojump_clock: MockClock) -> None:
     await agents.start(*HOSTS)
     await agents.expect_members(*HOSTS)
@@ -508,6 +510,7 @@ async def test_coordinator_closed_while_paused_leaves_gracefully(
         assert [node.status for node in a.nodes() if node.name == "b"] == [Status.LEFT]
 
 
+@pytest.mark.long
 async def test_link_conditions_apply_globally_and_per_host(agents: Agents, autojump_clock: MockClock) -> None:
     network = agents.network
     network.line = Line(latency=Constant(0.01), loss=0.2, duplication=0.1, reordering=0.1)

@@ -57,6 +57,7 @@ def search_correct(name, data):
     getattr(planted_bugs, name)(data.draw(STRATEGIES[name]), buggy=False)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "steps", "message"),
     [
@@ -74,14 +75,9 @@ def search_correct(name, data):
             [Partition({"a"}), Partition({"b"}), Wait(20.0), *PAUSES_IN_A_WRITE],
             "numbers_are_unique",
         ),
-        pytest.param(
-            "unjoined_thread",
-            [Stop("a"), Wait(3.0), Start("a")],
-            "reader threads of shard",
-            marks=pytest.mark.long,
-        ),
-        pytest.param("daemon_writer", [Wait(0.5), Stop("a")], "had not stored", marks=pytest.mark.long),
-        pytest.param("callback_race", [Stop("c")], "'c'", marks=pytest.mark.long),
+        ("unjoined_thread", [Stop("a"), Wait(3.0), Start("a")], "reader threads of shard"),
+        ("daemon_writer", [Wait(0.5), Stop("a")], "had not stored"),
+        ("callback_race", [Stop("c")], "'c'"),
     ],
 )
 def test_schedule_breaks_only_the_buggy_application(name, steps, message):

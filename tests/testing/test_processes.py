@@ -288,6 +288,7 @@ def test_async_generators_are_closed_when_their_program_ends(step):
     assert closed == ["dropped", "in use"]
 
 
+@pytest.mark.long
 @both_backends
 @pytest.mark.parametrize("seconds", [0, 2])
 @pytest.mark.parametrize("before", [(), (Pause("alpha"), Wait(1))], ids=["running", "paused"])

@@ -274,6 +274,7 @@ def test_step_with_unknown_host_is_rejected() -> None:
         Schedule(HOSTS, (Crash("four"),)).play(Group("trio").program)
 
 
+@pytest.mark.long
 def test_async_checks_and_steps_are_rejected() -> None:
     async def check(up: frozenset[str]) -> bool:
         return False
@@ -303,6 +304,7 @@ async def asyncio_program(host: str) -> None:
     await asyncio.sleep(1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("backend", BACKENDS)
 def test_crashed_program_exits_before_the_next_step(backend: Backend) -> None:
     group = Group(backend)
@@ -320,6 +322,7 @@ def test_crashed_program_exits_before_the_next_step(backend: Backend) -> None:
     )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("backend", BACKENDS)
 def test_immediate_restart_can_rebind_the_port(backend: Backend) -> None:
     group = Group(backend)
@@ -403,6 +406,7 @@ def test_expected_exits_cause_no_warning() -> None:
     )
 
 
+@pytest.mark.long
 def test_steps_wait_until_the_first_majority_lease() -> None:
     running, at_first_step = set(), []
 

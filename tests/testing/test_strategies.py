@@ -59,6 +59,7 @@ PATTERNS = [
 ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("most", [1, 2, 10])
 def test_few_schedules_are_empty(most):
     played = [*search(0, most=most), *search(1, most=most)]

@@ -47,6 +47,7 @@ def test_sweep_in_process(expected: list[list[Row]]) -> None:
     )
 
 
+@pytest.mark.long
 def test_sweep_in_process_pool(expected: list[list[Row]]) -> None:
     assert list(sweep(run, CASES, Where(jobs=2))) == expected
 
@@ -264,6 +265,7 @@ def test_schedule_search_runs_on_dask(dask_address, tmp_path):
     assert [result.length for result in found.shortest.values()] == [2]
 
 
+@pytest.mark.long
 def test_unreachable_scheduler_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     pytest.importorskip("distributed", reason="the extra 'dask' is not installed")
     monkeypatch.setattr(sweeping, "DASK_TIMEOUT", 0.5)

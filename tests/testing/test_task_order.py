@@ -13,6 +13,7 @@ from gossipgroups import open_coordinator, run_shards
 from gossipgroups.testing import Constant, Line, Schedule, SimulatedNetwork
 
 
+@pytest.mark.long
 def test_task_group_cancels_its_tasks_in_the_same_order_in_every_run():
     tasks = []  # kept alive, so that the second run gets other memory addresses
 

@@ -126,6 +126,7 @@ WAITS = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", WAITS)
 def test_wait_takes_virtual_time(name):
     def measure():
@@ -508,6 +509,7 @@ def test_lease_outlasts_the_cleanup_at_a_stop(caplog):
     assert "was not renewed" not in caplog.text
 
 
+@pytest.mark.long
 def test_crash_starts_no_real_thread_for_queued_requests(monkeypatch):
     """Such a thread would race the virtual clock, so the same seed could give different runs."""
 
@@ -640,6 +642,7 @@ REFUSED = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", REFUSED)
 def test_real_wait_or_effect_aborts_the_run_even_if_it_is_caught(name):
     def program(host):
@@ -678,6 +681,7 @@ def hold(lock):
         time.sleep(1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("stall", [spin, hold])
 def test_stall_aborts_the_run_with_its_stack(stall, monkeypatch):
     monkeypatch.setattr(turns, "STALL_TIMEOUT", 0.5)

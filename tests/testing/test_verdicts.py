@@ -130,6 +130,7 @@ async def test_signal_from_the_test_reaches_its_program(autojump_clock):
     assert received == [signal.SIGTERM]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("autospec", [None, True])
 @pytest.mark.parametrize(
     ("target", "call"),

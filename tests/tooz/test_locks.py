@@ -324,6 +324,7 @@ def urls_like(template):
             yield template.format(quote(locks, safe=""))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "template",
     [

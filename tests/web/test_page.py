@@ -78,6 +78,7 @@ def wait_for_text(browser: webdriver.Chrome, where: str, *texts: str) -> None:
     )
 
 
+@pytest.mark.long
 def test_page_updates_as_members_join_and_leave(browser: webdriver.Chrome) -> None:
     with a_coordinator("host-1") as one, serving(one) as url:
         emulate(browser, 1000, 800)
@@ -115,6 +116,7 @@ def test_page_and_metrics_show_a_busy_member(browser):
                 two.popen.send_signal(signal.SIGCONT)
 
 
+@pytest.mark.long
 def test_page_shows_which_member_runs_each_job(browser):
     with a_coordinator("host-1") as one, serving(one) as url, a_coordinator("host-2", one) as two:
         browser.get(url)
@@ -145,6 +147,7 @@ def test_page_shows_which_member_runs_each_job(browser):
         assert console_messages(browser) == []
 
 
+@pytest.mark.long
 def test_html_in_names_is_rendered_as_text(browser: webdriver.Chrome) -> None:
     with a_coordinator(HTML) as one, serving(one) as url:
         one.join_group(HTML, {HTML: HTML}, create=True).get(WAIT)
@@ -156,6 +159,7 @@ def test_html_in_names_is_rendered_as_text(browser: webdriver.Chrome) -> None:
         assert console_messages(browser) == [], "injected HTML must not load or run anything"
 
 
+@pytest.mark.long
 def test_unprintable_characters_are_escaped_as_in_the_command_line(browser):
     name = "a\u202e\u2067\u200f\u061c\u200b\u2028\x1b\x85\n\udcff\U000e0041 é"
     with gg.get_coordinator("gossip:///x%E2%80%AEy?bind=127.0.0.1:0", name) as one, serving(one) as url:
@@ -168,6 +172,7 @@ def test_unprintable_characters_are_escaped_as_in_the_command_line(browser):
         assert text.replace("\n", "").replace("\N{NO-BREAK SPACE}", "").isprintable()
 
 
+@pytest.mark.long
 def test_right_to_left_names_do_not_reorder_the_text_beside_them(browser):
     group, member = "\u05d0\u05d1", "\u0633\u0644"
     with a_coordinator(member) as one, serving(one) as url:
@@ -188,6 +193,7 @@ def test_right_to_left_names_do_not_reorder_the_text_beside_them(browser):
             assert first < second, selector
 
 
+@pytest.mark.long
 def test_page_reports_lost_connection_and_reconnects(browser: webdriver.Chrome) -> None:
     with a_coordinator("host-1") as one:
         with serving(one) as url:
@@ -202,6 +208,7 @@ def test_page_reports_lost_connection_and_reconnects(browser: webdriver.Chrome) 
     assert all("ERR_" in item for item in console_messages(browser)), "expected only network errors"
 
 
+@pytest.mark.long
 def test_page_renews_its_stream_without_showing_an_outage(browser, monkeypatch):
     monkeypatch.setattr("gossipgroups.web.app.PAGE_STREAM_SECONDS", 0.1)
     with a_coordinator("host-1") as one, serving(one) as url:
@@ -216,6 +223,7 @@ def test_page_renews_its_stream_without_showing_an_outage(browser, monkeypatch):
         assert set(browser.execute_script("return states")) == {"live"}
 
 
+@pytest.mark.long
 def test_page_reports_stopped_coordinator(browser: webdriver.Chrome) -> None:
     one = a_coordinator("host-1")
     with serving(one) as url:
@@ -227,6 +235,7 @@ def test_page_reports_stopped_coordinator(browser: webdriver.Chrome) -> None:
         assert browser.find_element("id", "notice").is_displayed()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("scheme", ["light", "dark"])
 @pytest.mark.parametrize("width", [360, 1200])
 def test_page_fits_viewport_and_follows_colour_scheme(

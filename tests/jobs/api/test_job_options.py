@@ -23,6 +23,7 @@ def count_containing(lines, text):
     return sum(text in line for line in lines)
 
 
+@pytest.mark.long
 async def test_shares_follow_weights_and_limits(cluster, autojump_clock, caplog):
     for host, options in zip(HOSTS, ({"limit": 2}, {"weight": 4}, {}), strict=True):
         await cluster.start(host, partial(cluster.shards, **options), wait=20)
@@ -31,6 +32,7 @@ async def test_shares_follow_weights_and_limits(cluster, autojump_clock, caplog)
     assert "limits leave 10 shard(s) idle" in warning
 
 
+@pytest.mark.long
 async def test_isolated_member_runs_nothing_with_min_members(cluster, autojump_clock, caplog):
     body = partial(cluster.shards, min_members=2)
     await cluster.start("a", body, wait=15)
@@ -43,6 +45,7 @@ async def test_isolated_member_runs_nothing_with_min_members(cluster, autojump_c
     assert cluster.shares() == {"b": 6, "c": 6}
 
 
+@pytest.mark.long
 async def test_retry_moves_only_the_shard_that_raised(cluster, autojump_clock, caplog):
     async def consume(host, shard):
         if shard == 5 and not failures:
@@ -86,6 +89,7 @@ async def test_call_with_other_options_can_directly_follow_a_returned_one(cluste
     assert cluster.starts == ["a"]
 
 
+@pytest.mark.long
 async def test_small_jobs_spread_across_the_members(cluster, autojump_clock):
     async def consume(host, topic, shard):
         await cluster.work(host, (topic, shard), cleanup=0)
@@ -150,6 +154,7 @@ async def test_failing_call_does_not_cancel_another_for_the_same_key(cluster, au
     assert (cluster.starts, len(failures)) == (["a"], 5)
 
 
+@pytest.mark.long
 async def test_failing_member_withdraws_beside_release_0_3_0(cluster, autojump_clock, monkeypatch):
     async def fail(shard):
         raise OSError
@@ -167,6 +172,7 @@ async def test_failing_member_withdraws_beside_release_0_3_0(cluster, autojump_c
     assert samples.count(2) >= 15
 
 
+@pytest.mark.long
 async def test_member_that_takes_no_grants_gives_its_shards_to_others(
     cluster, autojump_clock, monkeypatch, caplog
 ):
@@ -204,6 +210,7 @@ async def test_job_starts_even_if_its_only_event_loop_is_always_slow(cluster, au
     assert cluster.starts == ["a"]
 
 
+@pytest.mark.long
 async def test_run_from_before_a_pause_is_cancelled_and_logged(cluster, autojump_clock, caplog):
     caplog.set_level(logging.INFO, "gossipgroups")
     for host in HOSTS:

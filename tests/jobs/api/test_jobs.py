@@ -132,6 +132,7 @@ async def test_job_stays_put_and_moves_only_after_cleanup(cluster, autojump_cloc
     assert cluster.overlaps == 0
 
 
+@pytest.mark.long
 async def test_shards_are_balanced_with_the_fewest_moves(cluster, autojump_clock):
     for host in HOSTS:
         await cluster.start(host, cluster.shards)
@@ -140,6 +141,7 @@ async def test_shards_are_balanced_with_the_fewest_moves(cluster, autojump_clock
     assert cluster.overlaps == 0
 
 
+@pytest.mark.long
 async def test_failing_member_that_retries_loses_the_job(cluster, autojump_clock, caplog):
     broken = gg.owner(HOSTS, "")
     attempts = []
@@ -203,6 +205,7 @@ async def test_returned_job_stays_while_others_wait_and_is_then_forgotten(cluste
     assert cluster.records("a") == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("cleanup", "overlaps"), [(9, 0), (11, 1)])
 async def test_stop_drains_jobs_for_up_to_drain_timeout(cluster, autojump_clock, caplog, cleanup, overlaps):
     used = []
@@ -273,6 +276,7 @@ async def test_lease_outlasts_the_cleanup_of_a_cancelled_call(cluster, autojump_
     assert (cluster.starts, cluster.overlaps, warnings_in(caplog)) == (["a", "b"], 0, [])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("lease", "expiry"), [(6, 16), (20, 20)])
 async def test_recent_cancellation_extends_a_lease_once(cluster, autojump_clock, lease, expiry):
     async def body(coordinator):
@@ -431,6 +435,7 @@ def test_majority_accepts_durations_as_text():
     assert gg.Majority(3, "1m", "500ms") == gg.Majority(3, 60, 0.5)
 
 
+@pytest.mark.long
 async def test_waiting_for_new_voters_causes_no_warning(cluster, autojump_clock, caplog):
     for host in HOSTS:
         await cluster.start(host, partial(cluster.one, majority=gg.Majority(of=3, lease=30)), wait=8)
@@ -456,6 +461,7 @@ async def test_hung_job_and_hung_callback_share_one_deadline(cluster, autojump_c
     assert seconds == [pytest.approx(10 + gg.Config.lan().leave_timeout, abs=0.1)]
 
 
+@pytest.mark.long
 async def test_paced_job_takes_over_after_its_pace_without_overlap(cluster, autojump_clock, monkeypatch):
     monkeypatch.setattr(local_job, "UNPACED_CALLERS", 0)
     monkeypatch.setattr(local_job, "PACE_PER_CALLER", 5.0)

@@ -169,6 +169,7 @@ def test_cancel_and_stop_interrupt_the_backoff(member, monkeypatch, error):
         job.get(LIMIT)
 
 
+@pytest.mark.long
 def test_job_cleans_up_at_interpreter_exit():
     program = """
 import threading, gossipgroups as gg

@@ -77,6 +77,7 @@ def test_invalid_call_is_rejected(keys, job, options, why):
         gg.start_keys(gg.get_coordinator("gossip://"), "g", keys, job, **options)
 
 
+@pytest.mark.long
 async def test_members_with_different_lists_never_overlap(cluster, autojump_clock):
     lists = {host: gg.KeySet(range(10 * index, 40), count=12) for index, host in enumerate(HOSTS)}
     for host in HOSTS:

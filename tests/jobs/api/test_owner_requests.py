@@ -112,6 +112,7 @@ ROUTES = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("route", "ending"), [*((route, "stop") for route in ROUTES), ("own key", "leave"), ("own key", "remove")]
 )
@@ -132,6 +133,7 @@ async def test_handover_serves_the_requests_of_the_handlers_that_it_waits_for(au
         assert service.outcomes == ["old"] * len(ROUTES[route])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("route", [[0.5], [["", FIRST], 0.5]], ids=["direct", "from handlers"])
 async def test_other_traffic_cannot_hold_a_shard(autojump_clock, route):
     async with open_service() as service:
@@ -172,6 +174,7 @@ def test_origin_never_makes_a_request_too_large():
 IN_ONE_SHARD = [key for key in range(800) if gg.shard_of(key, SHARDS) == gg.shard_of(FIRST, SHARDS)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("hung", "healthy", "threads"),
     [([FIRST] * 500, [SAME_SHARD[0], *ELSEWHERE[:4]], 256), (IN_ONE_SHARD, ELSEWHERE[:5], 20)],
@@ -432,6 +435,7 @@ async def test_refusal_of_a_stopping_owner_says_once_that_nothing_ran(autojump_c
     assert str(error).endswith(": it is stopping; the handler has not run")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("seconds", "busy"), [(3, False), (3, True), (20, False)])
 async def test_first_request_after_a_pause_reaches_the_successor(autojump_clock, seconds, busy):
     async with open_service() as service:

@@ -16,6 +16,7 @@ def actual(cluster):
     return {shard: hosts[0] for shard, hosts in cluster.running.items() if hosts}
 
 
+@pytest.mark.long
 async def test_process_without_a_call_follows_the_runners(cluster, autojump_clock):
     await cluster.start("c", idle, wait=1)
     runners = partial(gg.runners, cluster.coordinators["c"], "g", 12)

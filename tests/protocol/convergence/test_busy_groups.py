@@ -50,6 +50,7 @@ def join(group):
     return Join(group, "member", NOTHING, create=True)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("do_groups_exist", [True, False])
 def test_every_kind_of_change_converges(do_groups_exist):
     cluster = Cluster()

@@ -66,6 +66,7 @@ def test_leaves_of_isolated_nodes_are_not_acknowledged():
     assert simulation.tally["stopped, not told"] == len(leavers)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 @pytest.mark.parametrize(("size", "busy"), [(2, 1), (3, 2), (6, 4)])
 def test_busy_peers_do_not_report_a_leave_as_a_failure(seed, size, busy):

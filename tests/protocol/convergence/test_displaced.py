@@ -59,6 +59,7 @@ def restart_apart(
     return wire, new
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("ending", "count", "is_recreated"),
     [

@@ -331,6 +331,7 @@ def test_single_or_departed_node_waits_only_for_live_peers() -> None:
 # Bitmap propagation.
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("size", [*range(2, 20), 31, 100, 273, 274])
 def test_tree_converges_with_two_datagrams_per_node(size: int) -> None:
     cluster = Cluster(size)
@@ -651,6 +652,7 @@ def test_live_set_change_restarts_the_combined_convergence_round() -> None:
         assert int.from_bytes(entry.bits, "big") == 1 << 7
 
 
+@pytest.mark.long
 @settings(max_examples=60)
 @given(st.integers(0, 2**32), st.integers(2, 5), st.floats(0, 0.5))
 def test_converged_view_was_seen_by_every_live_node(seed: int, size: int, loss: float) -> None:

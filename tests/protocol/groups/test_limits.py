@@ -154,6 +154,7 @@ def test_merging_within_limits_is_commutative_associative_and_idempotent(
     assert stored(union(one, one)) == stored(one)
 
 
+@pytest.mark.long
 @given(
     st.lists(
         st.one_of(

@@ -34,6 +34,7 @@ def _union(one: Replica, other: Replica) -> Replica:
     return replica_of([*one.by_hash.values(), *other.by_hash.values()])
 
 
+@pytest.mark.long
 @given(lists, shuffles)
 def test_merge_ignores_order_and_duplicates(incoming: list[Register], rng: random.Random) -> None:
     once = replica_of(incoming)
@@ -46,6 +47,7 @@ def test_merge_ignores_order_and_duplicates(incoming: list[Register], rng: rando
     assert all(view_of(once, group) == view_of(other, group) for group in GROUPS)
 
 
+@pytest.mark.long
 @given(lists, lists, lists)
 def test_merging_replicas_is_commutative_associative_and_idempotent(
     a: list[Register], b: list[Register], c: list[Register]

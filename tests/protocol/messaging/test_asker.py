@@ -275,6 +275,7 @@ def count_lines(action):
     return lines
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("silent", [0, 1], ids=["all answer", "half are silent"])
 def test_work_per_call_is_linear_in_the_members(silent):
     def work(members):

@@ -55,6 +55,7 @@ def test_earlier_releases_and_nodes_without_listener_have_no_grace():
     assert node(80, port=0).grace == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("nodes", [2, 3, 8])
 def test_busy_process_is_kept_until_it_resumes(nodes):
     simulation, events, (*others, busy) = cluster(nodes)
@@ -118,6 +119,7 @@ def test_busy_process_outlasts_half_of_a_new_cluster(seed):
     assert all(busy.node.node_id in process.node.state.live for process in others[8:])
 
 
+@pytest.mark.long
 def test_newcomers_and_nodes_without_tcp_keep_a_busy_process():
     simulation, events, (first, _, busy) = cluster(3)
     simulation.start(address_of(3), seeds=[first.address], config=Config(connections=0))
@@ -152,6 +154,7 @@ def test_proxied_connection_is_no_evidence():
     assert not connection.is_gone
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(6))
 def test_change_waits_for_only_one_probe_of_a_busy_process(seed):
     simulation, _, (*others, busy) = cluster(8, seed, age=12)

@@ -180,6 +180,7 @@ def test_crash_is_detected_immediately(seed: int) -> None:
     assert max(events.failed) - crashed_at < DETECTION_TIME
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("untraced_test")
 def test_blocked_tcp_does_not_slow_crash_detection() -> None:
     def detection_time(seed: int, connections: int, *, blocked: bool) -> float:

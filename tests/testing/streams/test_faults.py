@@ -133,6 +133,7 @@ def test_writer_waits_for_a_reader():
     assert play(client, handle=lambda *_: asyncio.sleep(100)) == "TimeoutError"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("fault", "read", "connect"),
     [
@@ -175,6 +176,7 @@ def test_call_ends_when_the_fault_allows(steps, expected, earliest, latest):
     assert earliest <= ended <= latest
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", [Crash("server"), Stop("server")])
 def test_exit_truncates_a_reply_that_the_kernel_has_not_taken(fault):
     async def handle(reader, writer):
@@ -433,6 +435,7 @@ def test_advice_for_a_thread_with_a_timer_suits_simulated_sockets():
 # Signals.
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 @pytest.mark.parametrize("library", [asyncio, trio])
 def test_stop_reaches_a_handler_and_its_signal_ends_only_that_program(library, number):
@@ -466,6 +469,7 @@ async def test_signal_reaches_trio_receiver_of_a_schedule_in_an_async_test():
     assert received == [signal.SIGTERM] * 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("library", [asyncio, trio])
 @pytest.mark.parametrize(
     ("handler", "error"),

@@ -29,6 +29,7 @@ async def seconds_until_timeout(call, *args):
     return pytest.approx(trio.current_time() - began, abs=0.1)
 
 
+@pytest.mark.long
 @needs_linux_options
 @pytest.mark.parametrize("fault", ["partition", "pause"])
 @pytest.mark.parametrize(
