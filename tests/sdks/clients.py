@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AsyncExitStack, asynccontextmanager, nullcontext
+from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, nullcontext
 from functools import partial
 from itertools import count
 
@@ -137,14 +137,30 @@ async def http2_stream(coordinator):
 
 @asynccontextmanager
 async def http2_stream_in_threads(coordinator):
-    def request(call):
+    """Each open call has its own client, because httpx2's HTTP/2 connections are not thread-safe.
+
+    See https://github.com/pydantic/httpx2/pull/1153.
+    """
+
+    def stream(http, call):
         with http.stream("POST", "http://http2/", content=call) as response:
             assert response.raise_for_status().http_version == "HTTP/2"
             return list(response.iter_lines())
 
-    inner = httpx2.HTTPTransport(http1=False, http2=True)
-    with httpx2.Client(transport=GroupTransport(coordinator, "http2", transport=inner), timeout=None) as http:
-        yield partial(asyncio.to_thread, request)
+    async def request(call):
+        http = idle.pop()
+        try:
+            return await asyncio.to_thread(stream, http, call)
+        finally:
+            idle.append(http)
+
+    def new_client():
+        inner = httpx2.HTTPTransport(http1=False, http2=True)
+        return httpx2.Client(transport=GroupTransport(coordinator, "http2", transport=inner), timeout=None)
+
+    with ExitStack() as stack:
+        idle = [stack.enter_context(new_client()) for _ in range(CONCURRENCY)]
+        yield request
 
 
 @asynccontextmanager
