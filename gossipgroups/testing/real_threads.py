@@ -6,6 +6,7 @@ Linux reports all of them asleep. Their work therefore takes no virtual time, an
 
 from __future__ import annotations
 
+import os
 import re
 import threading
 from collections.abc import Callable
@@ -17,6 +18,8 @@ from gossipgroups.testing.threads import python_internals
 from gossipgroups.transport.network import in_asyncio
 
 TASKS = Path("/proc/self/task")
+FUTEX_CALLS = {"x86_64": b"202", "aarch64": b"98"}
+"""The number of the system call in which a thread waits for a lock, by architecture."""
 POLL_INTERVAL = 0.0001
 """Real seconds between checks of a thread that is working."""
 ADVICE = 'mock it, or run the program with backend="threads"'
@@ -62,21 +65,28 @@ class RealThreads(trio.abc.Instrument):
         """Block until all threads have ended or are asleep."""
         while self._threads and not self.has_given_up:
             before, self._states = self._states, {each: _state_of(each) for each in list(self._threads)}
-            busy = [
-                thread for thread, state in self._states.items() if state and self._is_busy(thread, state[0])
-            ]
+            busy = [thread for thread in self._states if self._is_busy(thread, before.get(thread))]
             if busy:
                 self.awaited = busy[0]
+                for thread in busy:
+                    del self._states[thread]  # so that an unchanged state always means an idle thread
                 self._held.acquire(timeout=POLL_INTERVAL)
-            # A thread that waits for the GIL is asleep too, but each reading releases the GIL and wakes it.
+            # It takes two equal readings, because one thread may wake another while they are being read.
             elif self._states == before and len(before) == len(self._threads):
                 break
             else:
                 self._on_change()
         self.awaited = None
 
-    def _is_busy(self, thread: threading.Thread, state: bytes) -> bool:
-        return state != b"S" or (thread in self.calls and not python_internals.is_waiting_for_thread(thread))
+    def _is_busy(self, thread: threading.Thread, idle_state: list[bytes] | None) -> bool:
+        state = self._states[thread]
+        if not state:
+            return False
+        if state[0] != b"S":
+            return True
+        if thread in self.calls and not python_internals.is_waiting_for_thread(thread):
+            return True
+        return state != idle_state and _is_waiting_for_gil(thread)
 
     def end_timers(self, error: type[BaseException]) -> None:
         """End the daemon threads that have timers, which would otherwise catch up on years of real time."""
@@ -117,3 +127,18 @@ def _state_of(thread: threading.Thread) -> list[bytes]:
     except (FileNotFoundError, ProcessLookupError):
         return []
     return re.findall(rb"(?:\nState|switches):\s+(\w+)", status)
+
+
+def _is_waiting_for_gil(thread: threading.Thread) -> bool:
+    """Return whether a sleeping thread is known to need only the GIL.
+
+    Each reading releases the GIL, which usually wakes such a thread. But it stays asleep while it is queued
+    for the GIL's mutex behind another thread, which may be waiting for a CPU.
+    """
+    try:
+        number, *arguments = (TASKS / f"{thread.native_id}/syscall").read_bytes().split()
+    except OSError:  # it has ended, or a sandbox hides this file
+        return False
+    if number != FUTEX_CALLS.get(os.uname().machine):
+        return False
+    return python_internals.is_interpreter_lock(int(arguments[0], 16))

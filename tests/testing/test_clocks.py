@@ -6,7 +6,9 @@
 from __future__ import annotations
 
 import asyncio
+import ctypes
 import gc
+import os
 import pickle
 import queue
 import select
@@ -25,7 +27,7 @@ import trio
 
 from gossipgroups import InvalidValue
 from gossipgroups.testing import NotSimulated, Schedule, SimulatedNetwork, clocks
-from gossipgroups.testing.real_threads import TASKS
+from gossipgroups.testing.real_threads import FUTEX_CALLS, TASKS, RealThreads
 from gossipgroups.testing.threads import turns
 
 SLEEPS = {"trio": trio.sleep, "asyncio": asyncio.sleep}
@@ -314,6 +316,41 @@ def test_thread_that_never_waits_aborts_the_run(monkeypatch):
             result_after(0, lambda: thread.start(), "asyncio")
     finally:
         ended.set()
+        thread.join()
+
+
+def read_holding_the_gil(path):
+    libc = ctypes.PyDLL(None)
+    libc.usleep(20_000)  # if the thread is not asleep by then, it is merely easier to recognise
+    descriptor = libc.open(bytes(path), os.O_RDONLY)
+    buffer = ctypes.create_string_buffer(8192)
+    size = libc.read(descriptor, buffer, ctypes.c_size_t(len(buffer)))
+    libc.close(descriptor)
+    if size < 0:
+        raise FileNotFoundError(path)
+    return buffer.value
+
+
+@linux_only
+def test_thread_that_is_queued_for_the_gil_is_awaited(monkeypatch):
+    """On a busy machine, the readings of its state do not always wake it. Here they never do."""
+    if os.uname().machine not in FUTEX_CALLS or not (TASKS.parent / "syscall").exists():
+        pytest.skip("needs the current system call of a thread")
+    released, done = threading.Event(), threading.Event()
+    thread = threading.Thread(target=lambda: released.wait() and done.set())
+    thread.start()
+    threads = RealThreads(pytest.fail)
+    threads.add(thread)
+    threads.wait_until_idle()
+    monkeypatch.setattr(type(TASKS), "read_bytes", read_holding_the_gil)
+    interval = sys.getswitchinterval()
+    sys.setswitchinterval(10)
+    try:
+        released.set()
+        threads.wait_until_idle()
+        assert done.is_set()
+    finally:
+        sys.setswitchinterval(interval)
         thread.join()
 
 

@@ -124,6 +124,19 @@ def is_in_timed_wait(thread: threading.Thread) -> bool:
     return frame.f_locals.get("timeout") is not None
 
 
+def is_interpreter_lock(address: int) -> bool:
+    """Return whether an address is in CPython's static state, which has the GIL but no program's locks."""
+    try:
+        import ctypes  # noqa: PLC0415 - some builds lack it
+
+        find_symbol = ctypes.pythonapi["dladdr"]
+    except (ImportError, AttributeError):
+        return False
+    info = (ctypes.c_char_p * 4)()  # a Dl_info, whose third field is the symbol's name
+    is_found = find_symbol(ctypes.c_void_p(address), info)
+    return bool(is_found and info[2] == b"_PyRuntime")
+
+
 @contextmanager
 def replace_builtin_method(owner: type, name: str, wrap: Callable[[Any], object]) -> Iterator[None]:
     """Wrap a class method of a type that is written in C, which `setattr` refuses."""
