@@ -23,8 +23,8 @@ OLDEST_AND_NEWEST = (SINCE_0_3[0], SINCE_0_3[-1])
 
 @pytest.mark.skipif(sys.platform == "win32", reason="the workers fork")
 @pytest.mark.parametrize("order", [BY_RANK, BY_RANK[::-1]], ids=["owner first", "owner last"])
-def test_job_is_neither_orphaned_nor_doubled(order, tmp_path, tmp_path_factory):
-    released = Release.from_git("1eb9aff", tmp_path_factory.mktemp("released"))
+def test_job_is_neither_orphaned_nor_doubled(order, tmp_path):
+    released = Release.from_git("1eb9aff")
     releases = {}
     with Workers(tmp_path, None, 0.1, CONFIG) as workers:
 
@@ -62,8 +62,8 @@ def test_job_is_neither_orphaned_nor_doubled(order, tmp_path, tmp_path_factory):
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux reports closed ports to nodes")
 @pytest.mark.parametrize("commit", SINCE_0_3)
-def test_single_job_is_handed_over_between_releases(commit, tmp_path, tmp_path_factory):
-    released = Release.from_git(commit, tmp_path_factory.mktemp("released"))
+def test_single_job_is_handed_over_between_releases(commit, tmp_path):
+    released = Release.from_git(commit)
     with Workers(tmp_path, None, 0.1, CONFIG) as workers:
         workers.start("0", released)
         workers.wait_until_divided()
@@ -79,8 +79,8 @@ def test_single_job_is_handed_over_between_releases(commit, tmp_path, tmp_path_f
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux reports closed ports to nodes")
 @pytest.mark.parametrize("has_majority", [False, True], ids=["claims", "majority"])
 @pytest.mark.parametrize("commit", OLDEST_AND_NEWEST)
-def test_shards_are_divided_between_releases(commit, has_majority, tmp_path, tmp_path_factory):
-    released = Release.from_git(commit, tmp_path_factory.mktemp("released"))
+def test_shards_are_divided_between_releases(commit, has_majority, tmp_path):
+    released = Release.from_git(commit)
     majority = {"majority": {"of": 3, "lease": 1.5, "cleanup": 0.5}} if has_majority else {}
     with Workers(tmp_path, 6, 0.1, CONFIG | majority) as workers:
         # With a majority, each of these two needs the vote of the other release.
@@ -101,8 +101,8 @@ def test_shards_are_divided_between_releases(commit, has_majority, tmp_path, tmp
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="the workers fork")
-def test_upgrade_to_a_share_and_rollback_by_drains(tmp_path, tmp_path_factory):
-    released = Release.from_git("3148efe", tmp_path_factory.mktemp("released"))
+def test_upgrade_to_a_share_and_rollback_by_drains(tmp_path):
+    released = Release.from_git("3148efe")
     with Workers(tmp_path, 4, 0.1, CONFIG) as workers:
         for slot in "ab":
             workers.start(f"old-{slot}", released)
@@ -129,8 +129,8 @@ def test_upgrade_to_a_share_and_rollback_by_drains(tmp_path, tmp_path_factory):
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux reports closed ports to nodes")
-def test_weight_and_limit_apply_only_without_release_0_3(tmp_path, tmp_path_factory):
-    released = Release.from_git("853ebcc", tmp_path_factory.mktemp("released"))
+def test_weight_and_limit_apply_only_without_release_0_3(tmp_path):
+    released = Release.from_git("853ebcc")
     with Workers(tmp_path, 12, 0.1, CONFIG) as workers:
 
         def warned():

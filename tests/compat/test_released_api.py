@@ -133,14 +133,14 @@ def public_bases(cls: griffe.Class, public: griffe.Module) -> set[str]:
 
 
 @pytest.fixture(scope="module")
-def released(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The source of the first release, which the tests of `find_breakages` modify."""
-    return Release.from_git(COMMITS[0], tmp_path_factory.mktemp("released")).folder
+def released() -> Path:
+    """The source of the first release, which the tests of `find_breakages` copy and modify."""
+    return Release.from_git(COMMITS[0]).folder
 
 
 @pytest.mark.parametrize("commit", COMMITS)
-def test_released_api_has_no_breaking_changes(commit, released, tmp_path):
-    source = released if commit == COMMITS[0] else Release.from_git(commit, tmp_path).folder
+def test_released_api_has_no_breaking_changes(commit):
+    source = Release.from_git(commit).folder
     assert find_breakages(load(source), load(ROOT)) == []
 
 

@@ -25,8 +25,8 @@ def test_saved_history_keeps_its_verdict(version, faults, seconds, tmp_path):
 
 
 @pytest.mark.parametrize("commit", SINCE_0_6)
-def test_saved_scores_still_load(commit, tmp_path):
-    paths = list(Release.from_git(commit, tmp_path).folder.glob("sims/scorecard/baselines/*.json"))
+def test_saved_scores_still_load(commit):
+    paths = list(Release.from_git(commit).folder.glob("sims/scorecard/baselines/*.json"))
     assert paths
     for path in paths:
         assert load_scores(path)

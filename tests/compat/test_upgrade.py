@@ -33,14 +33,9 @@ from tests.support.waiting import LIMIT, wait_until
 linux_only = pytest.mark.skipif(sys.platform != "linux", reason="only Linux reports closed ports to nodes")
 
 
-@pytest.fixture(scope="module")
-def releases(tmp_path_factory):
-    return {commit: Release.from_git(commit, tmp_path_factory.mktemp(commit)) for commit in COMMITS}
-
-
 @pytest.fixture(params=COMMITS)
-def released(request, releases):
-    return releases[request.param]
+def released(request):
+    return Release.from_git(request.param)
 
 
 @linux_only
@@ -109,7 +104,7 @@ def change_groups(group: Cluster, one: str, other: str) -> None:
 
 def test_last_release_without_hosting_sees_watches_and_removes_hosted_members(tmp_path: Path) -> None:
     with cluster(tmp_path.name) as group:
-        group.start("old", Release.from_git("40fae4e", tmp_path))
+        group.start("old", Release.from_git("40fae4e"))
         group.start("new", PRESENT)
         for member_id in "xy":
             group.host("new", member_id)
@@ -183,8 +178,8 @@ def test_releases_answer_each_other(released: Release, tmp_path: Path) -> None:
 
 
 @linux_only
-def test_stop_delivers_its_last_reply_to_a_released_asker(tmp_path: Path, tmp_path_factory) -> None:
-    released = Release.from_git("853ebcc", tmp_path_factory.mktemp("released"))
+def test_stop_delivers_its_last_reply_to_a_released_asker(tmp_path: Path) -> None:
+    released = Release.from_git("853ebcc")
     with ThreadPoolExecutor(1) as pool, cluster(tmp_path.name) as group:
         group.start("a", released)
         group.start("b", PRESENT)
@@ -196,8 +191,8 @@ def test_stop_delivers_its_last_reply_to_a_released_asker(tmp_path: Path, tmp_pa
 
 
 @linux_only
-def test_released_owner_is_unsupported_until_it_hands_over(tmp_path: Path, tmp_path_factory) -> None:
-    released = Release.from_git("853ebcc", tmp_path_factory.mktemp("released"))
+def test_released_owner_is_unsupported_until_it_hands_over(tmp_path: Path) -> None:
+    released = Release.from_git("853ebcc")
     with cluster(tmp_path.name) as group:
         group.start("a", released)
         group.start("b", PRESENT)

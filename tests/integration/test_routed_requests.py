@@ -106,8 +106,8 @@ def test_no_request_is_lost_or_served_twice(tmp_path):
 
 @pytest.mark.long
 @pytest.mark.skipif(sys.platform == "win32", reason="the workers fork")
-def test_upgrade_from_0_4_and_its_rollback_lose_no_request(tmp_path, tmp_path_factory):
-    released = Release.from_git("fbb1805", tmp_path_factory.mktemp("released"))
+def test_upgrade_from_0_4_and_its_rollback_lose_no_request(tmp_path):
+    released = Release.from_git("fbb1805")
     with Workers(tmp_path, SHARDS, CLEANUP, SETTINGS) as workers:
         with Client(tmp_path.name) as client:
             for release in (released, PRESENT, released):

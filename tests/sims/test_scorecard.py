@@ -383,9 +383,9 @@ def test_sequence_times_only_its_last_fault():
     ("release", "commit", "cluster"),
     [("0.4.0", SINCE_0_4[0], "routed6"), ("0.4.0", SINCE_0_4[0], "faults3"), (NEWEST, SINCE_0_4[-1], "job6")],
 )
-def test_release_reproduces_its_baseline(release, commit, cluster, tmp_path):
+def test_release_reproduces_its_baseline(release, commit, cluster):
     """Fails if the scorecard uses a newer API, or if its application has changed since the recording."""
-    Release.from_git(commit, tmp_path)  # skips without git history
+    Release.from_git(commit)  # skips without git history
     scores = play_commit(commit, list_cases([cluster], 1, range(1))[:1])
     for row in rows_of(cluster):
         for figure, values in STORED[release][row].items():

@@ -5,8 +5,10 @@ A failing test shows a timestamped log of every process's commands and output.
 
 from __future__ import annotations
 
+import atexit
 import json
 import os
+import shutil
 import signal
 import socket
 import subprocess
@@ -15,7 +17,9 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
+from tempfile import mkdtemp
 from typing import Any
 
 import pytest
@@ -58,12 +62,15 @@ class Release:
     """The directory that contains `gossipgroups` and `sims`."""
 
     @classmethod
-    def from_git(cls, commit: str, folder: Path) -> Release:
-        """Extract the packages of a commit into a folder.
+    @cache
+    def from_git(cls, commit: str) -> Release:
+        """Extract the packages of a commit. Tests share them and their bytecode, so do not modify them.
 
         Skips the test if the commit is unavailable, or fails it with GOSSIPGROUPS_RELEASED=required.
         """
         unavailable = pytest.fail if os.environ.get("GOSSIPGROUPS_RELEASED") == "required" else pytest.skip
+        folder = Path(mkdtemp(prefix=f"gossipgroups-{commit}-")).resolve()
+        atexit.register(shutil.rmtree, folder, ignore_errors=True)
         try:
             extract(commit, folder, "gossipgroups", "sims")
         except CommitUnavailable as error:
