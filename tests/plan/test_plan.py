@@ -76,7 +76,7 @@ def test_packet_loss_never_improves_predictions(preset: str, nodes: int, pair: l
 
 @pytest.mark.long
 @pytest.mark.parametrize("preset", PRESETS)
-@pytest.mark.parametrize("loss", [0.0, 0.05])
+@pytest.mark.parametrize("loss", [0.0, pytest.param(0.05, marks=pytest.mark.extended)])
 def test_latency_and_cost_grow_with_cluster_size(preset: str, loss: float) -> None:
     for smaller, larger in pairwise(planned(preset, nodes, loss) for nodes in (4, 16, 64, 256, 1024, 8192)):
         # Small clusters retransmit less, so their p99 may be worse under loss.

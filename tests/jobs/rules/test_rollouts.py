@@ -15,6 +15,7 @@ from sims.jobs.fleet.bounds import REFRESH
 from sims.jobs.plain.bounds import handover
 
 COUNT = int(os.environ.get("GOSSIPGROUPS_ROLLOUTS", "2"))
+SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.extended) for seed in range(1, COUNT))]
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("untraced")]
 
 LAYOUTS = {
@@ -25,7 +26,7 @@ LAYOUTS = {
 SHARDS = 4
 
 
-@pytest.mark.parametrize("seed", range(COUNT))
+@pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("dns_lag", [0.0, 30.0])
 @pytest.mark.parametrize("layout", LAYOUTS)
 def test_rolling_restart_hands_over_every_shard(layout, dns_lag, seed):
