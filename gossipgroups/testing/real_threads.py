@@ -18,8 +18,9 @@ from gossipgroups.testing.threads import python_internals
 from gossipgroups.transport.network import in_asyncio
 
 TASKS = Path("/proc/self/task")
-FUTEX_CALLS = {"x86_64": b"202", "aarch64": b"98"}
-"""The number of the system call in which a thread waits for a lock, by architecture."""
+ARCHITECTURE = os.uname().machine if hasattr(os, "uname") else ""
+FUTEX_CALL = {"x86_64": b"202", "aarch64": b"98"}.get(ARCHITECTURE)
+"""The number of the system call in which a thread waits for a lock, if it is known."""
 POLL_INTERVAL = 0.0001
 """Real seconds between checks of a thread that is working."""
 ADVICE = 'mock it, or run the program with backend="threads"'
@@ -139,6 +140,6 @@ def _is_waiting_for_gil(thread: threading.Thread) -> bool:
         number, *arguments = (TASKS / f"{thread.native_id}/syscall").read_bytes().split()
     except OSError:  # it has ended, or a sandbox hides this file
         return False
-    if number != FUTEX_CALLS.get(os.uname().machine):
+    if number != FUTEX_CALL:
         return False
     return python_internals.is_interpreter_lock(int(arguments[0], 16))

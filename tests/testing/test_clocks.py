@@ -21,13 +21,14 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import UTC, date, datetime
 from types import SimpleNamespace
+from unittest.mock import Mock, patch
 
 import pytest
 import trio
 
 from gossipgroups import InvalidValue
 from gossipgroups.testing import NotSimulated, Schedule, SimulatedNetwork, clocks
-from gossipgroups.testing.real_threads import FUTEX_CALLS, TASKS, RealThreads
+from gossipgroups.testing.real_threads import FUTEX_CALL, TASKS, RealThreads
 from gossipgroups.testing.threads import turns
 
 SLEEPS = {"trio": trio.sleep, "asyncio": asyncio.sleep}
@@ -319,6 +320,18 @@ def test_thread_that_never_waits_aborts_the_run(monkeypatch):
         thread.join()
 
 
+@linux_only
+def test_wait_for_a_thread_calls_no_mock_of_the_platform():
+    mock = Mock()
+
+    async def program(host):
+        with patch("os.uname", mock), patch.dict(sys.modules, ctypes=mock):
+            await trio.to_thread.run_sync(work)
+
+    play(program, "trio")
+    assert mock.mock_calls == []
+
+
 def read_holding_the_gil(path):
     libc = ctypes.PyDLL(None)
     libc.usleep(20_000)  # if the thread is not asleep by then, it is merely easier to recognise
@@ -334,7 +347,7 @@ def read_holding_the_gil(path):
 @linux_only
 def test_thread_that_is_queued_for_the_gil_is_awaited(monkeypatch):
     """On a busy machine, the readings of its state do not always wake it. Here they never do."""
-    if os.uname().machine not in FUTEX_CALLS or not (TASKS.parent / "syscall").exists():
+    if FUTEX_CALL is None or not (TASKS.parent / "syscall").exists():
         pytest.skip("needs the current system call of a thread")
     released, done = threading.Event(), threading.Event()
     thread = threading.Thread(target=lambda: released.wait() and done.set())

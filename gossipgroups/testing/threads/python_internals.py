@@ -8,6 +8,7 @@ from __future__ import annotations
 import _signal  # type: ignore[import-not-found]
 import _socket
 import _thread
+import ctypes
 import gc
 import queue
 import sys
@@ -19,7 +20,6 @@ from concurrent.futures import thread as executors
 from contextlib import ExitStack, contextmanager, suppress
 from functools import cache
 from importlib import import_module
-from importlib.util import find_spec
 from types import ClassMethodDescriptorType, FrameType
 from typing import Any
 
@@ -127,10 +127,8 @@ def is_in_timed_wait(thread: threading.Thread) -> bool:
 def is_interpreter_lock(address: int) -> bool:
     """Return whether an address is in CPython's static state, which has the GIL but no program's locks."""
     try:
-        import ctypes  # noqa: PLC0415 - some builds lack it
-
         find_symbol = ctypes.pythonapi["dladdr"]
-    except (ImportError, AttributeError):
+    except AttributeError:  # a static build
         return False
     info = (ctypes.c_char_p * 4)()  # a Dl_info, whose third field is the symbol's name
     is_found = find_symbol(ctypes.c_void_p(address), info)
@@ -140,10 +138,9 @@ def is_interpreter_lock(address: int) -> bool:
 @contextmanager
 def replace_builtin_method(owner: type, name: str, wrap: Callable[[Any], object]) -> Iterator[None]:
     """Wrap a class method of a type that is written in C, which `setattr` refuses."""
-    if not isinstance(real := vars(owner)[name], ClassMethodDescriptorType) or find_spec("_ctypes") is None:
+    if not isinstance(real := vars(owner)[name], ClassMethodDescriptorType):
         yield  # a method that is written in Python reads `time.time`
         return
-    import ctypes  # noqa: PLC0415 - some builds lack it
 
     def assign(value: object) -> None:
         gc.get_referents(vars(owner))[0][name] = value
@@ -195,6 +192,4 @@ def is_called_by_debugger(frame: FrameType | None) -> bool:
 
 def interrupt(ident: int, error: type[BaseException]) -> None:
     """Raise an exception in a thread, at its next bytecode."""
-    import ctypes  # noqa: PLC0415 - some builds lack it, and it is rarely needed
-
     ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(ident), ctypes.py_object(error))
