@@ -3,11 +3,16 @@
 from __future__ import annotations
 
 import socket
+import sys
 from collections.abc import Iterable
 from contextlib import suppress
 from typing import Any
 
 from gossipgroups.calling.event_streams import SCOPE_MARK
+from gossipgroups.transport.network import KERNEL, current_network
+
+CLOSE_NOTIFY_SIZE = 31
+"""Bytes, with TLS 1.2 and AES-GCM, or fewer with TLS 1.3. A lost machine never acknowledges them."""
 
 
 class Stream:
@@ -46,14 +51,38 @@ def finish_tls_closes(connections: Iterable[Any]) -> None:
     """Stop waiting for the clients of closing TLS connections to confirm the close.
 
     The event loop waits 30 s for their `close_notify`, which an idle connection pool never sends. At the end
-    of the input it gives up, but still sends what TLS has passed on. An abort would discard that.
+    of the input it gives up, and closes the socket. That must wait until the client has all the data, because
+    anything that it sends afterwards causes a reset, which discards the rest.
     """
     for connection in filter(is_closing, connections):
         transport = connection.transport
         with suppress(AttributeError, OSError):  # closed twice, or already gone
-            is_encrypted = transport.get_extra_info("sslcontext") is not None
-            if is_encrypted and transport.get_write_buffer_size() == 0:
+            if transport.get_extra_info("sslcontext") is None:
+                continue
+            if _has_delivered_all(transport):
                 _end_input(transport.get_extra_info("socket"))
+            elif not is_websocket(connection):
+                # uvicorn would only close it again, and then its buffer could no longer be measured.
+                connection.shutdown = lambda: None
+
+
+def _has_delivered_all(transport: Any) -> bool:
+    if transport.get_write_buffer_size() > 0:
+        return False
+    return _unacknowledged_bytes(transport.get_extra_info("socket")) <= CLOSE_NOTIFY_SIZE
+
+
+def _unacknowledged_bytes(transport_socket: Any) -> int:
+    """Return the size of the kernel's send queue, or 0 if it is unknown."""
+    if sys.platform != "linux" or current_network.get() is not KERNEL:
+        return 0
+    from fcntl import ioctl  # noqa: PLC0415 - Windows lacks both modules
+    from termios import TIOCOUTQ  # noqa: PLC0415
+
+    try:
+        return int.from_bytes(ioctl(transport_socket.fileno(), TIOCOUTQ, bytes(4)), sys.byteorder)
+    except (OSError, ValueError):  # a sandbox refuses the call, or the socket is closed
+        return 0
 
 
 def _end_input(transport_socket: Any) -> None:

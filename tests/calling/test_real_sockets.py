@@ -87,6 +87,43 @@ def test_tls_stop_waits_for_a_late_reader_but_not_for_idle_connections(coordinat
     serving.result()
 
 
+@pytest.mark.long
+@pytest.mark.skipif(sys.platform != "linux", reason="needs the size of a socket's send queue")
+@pytest.mark.parametrize("loop", ["asyncio", "uvloop"])
+def test_tls_connection_ends_when_its_reply_has_left_the_kernel(coordinator, certificate, loop):
+    """If it ended earlier, a client's ping would reset it. Later, it would delay the exit."""
+    size = 30_000
+
+    async def download(scope, receive, send):
+        await reply(send, "x" * size)
+
+    def request(headers=b""):
+        raw = socket.socket()
+        raw.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+        raw.settimeout(LIMIT)
+        raw.connect(listener.getsockname())
+        client = cleanup.enter_context(trusting(certificate).wrap_socket(raw, server_hostname=GROUP))
+        client.sendall(b"GET / HTTP/1.1\r\nHost: agents\r\n" + headers + b"\r\n")
+        assert client.recv(4) == b"HTTP"
+        return client
+
+    server = Server(config_of(download, ssl_certfile=certificate), coordinator, GROUP)
+    connections = server.server_state.connections
+    with ThreadPoolExecutor() as threads, ExitStack() as cleanup:
+        listener = cleanup.enter_context(socket.create_server(("127.0.0.1", 0)))
+        serving = threads.submit(pytest.importorskip(loop).run, server.serve([listener]))
+        cleanup.callback(setattr, server, "should_exit", True)
+        # The first of these times out first, and is read last.
+        unread = [request(b"Connection: close\r\n"), request(b"Connection: close\r\n"), request()]
+        server.should_exit = True
+        while unread:
+            with unread.pop().makefile("rb") as file:
+                assert file.read().count(b"x") == size
+            wait_until(lambda: len(connections) <= len(unread))
+            assert {each.client for each in connections} == {each.getsockname() for each in unread}
+    serving.result()
+
+
 MEMBER = """
 import sys, gossipgroups
 with gossipgroups.get_coordinator(sys.argv[1], "a") as coordinator:
