@@ -29,6 +29,13 @@ LOCK_TESTS = {"9.2": 28}
 """Not 6.3, where one of them misuses a mock and fails with the other driver alone too."""
 TEST_SECONDS = 60
 """Per-test timeout, because five of the tests can wait forever."""
+CONFTEST = """
+import gc
+
+def pytest_collection_finish():
+    gc.freeze()
+"""
+"""On a busy machine, a garbage collection of all the imported modules could outlast `join_timeout`."""
 
 LOCKS = {
     *("test_acquire_twice_no_deadlock_releasing", "test_ensure_acquire_release_return", "test_get_lock"),
@@ -111,6 +118,7 @@ def _skipped(outcomes: list[tuple[str, str]]) -> set[str]:
 def _run(processes: int, url: str, names: set[str] | None = None) -> list[tuple[str, str]]:
     """Run the suite or the named tests, and return each name and outcome: passed, skipped or failed."""
     with tempfile.TemporaryDirectory() as directory:
+        (Path(directory) / "conftest.py").write_text(CONFTEST, "utf-8")
         report = Path(directory) / "report.xml"
         command = [sys.executable, "-m", "pytest", "--quiet", "--pyargs", *MODULES]
         command += ["--timeout", str(TEST_SECONDS), "-p", "no:cacheprovider", "--junitxml", str(report)]
