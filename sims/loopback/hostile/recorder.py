@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 from collections import deque
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, closing
@@ -58,18 +59,18 @@ async def recording(scene: Scene) -> AsyncIterator[Recorder]:
             recorder.take(scene.relay.records)
             recorder.records.clear()
             nursery.start_soon(_follow, scene.relay.records, recorder.take)
-            yield recorder
         else:
-            with closing(listening(scene.network.hub)) as sock:
-
-                async def listen() -> None:
-                    while True:
-                        await trio.lowlevel.wait_readable(sock)
-                        recorder.take(read_captured(sock, f"port{ATTACKER}"))
-
-                nursery.start_soon(listen)
-                yield recorder
+            nursery.start_soon(_listen, listening(scene.network.hub), recorder)
+        yield recorder
         nursery.cancel_scope.cancel()
+
+
+async def _listen(sock: socket.socket, recorder: Recorder) -> None:
+    """Own the socket, because a task that has already been woken reads once more after its cancellation."""
+    with closing(sock):
+        while True:
+            await trio.lowlevel.wait_readable(sock)
+            recorder.take(read_captured(sock, f"port{ATTACKER}"))
 
 
 async def _follow(records: list[Recorded], take: Callable[[list[Recorded]], None]) -> None:
