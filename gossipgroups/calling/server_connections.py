@@ -12,7 +12,10 @@ from gossipgroups.calling.event_streams import SCOPE_MARK
 from gossipgroups.transport.network import KERNEL, current_network
 
 CLOSE_NOTIFY_SIZE = 31
-"""Bytes, with TLS 1.2 and AES-GCM, or fewer with TLS 1.3. A lost machine never acknowledges them."""
+"""Bytes in TLS 1.2's closing alert with AES-GCM; TLS 1.3 has fewer.
+
+This many may stay unacknowledged, or the idle connection of a lost machine would delay the exit.
+"""
 
 
 class Stream:

@@ -113,14 +113,15 @@ def test_tls_connection_ends_when_its_reply_has_left_the_kernel(coordinator, cer
         listener = cleanup.enter_context(socket.create_server(("127.0.0.1", 0)))
         serving = threads.submit(pytest.importorskip(loop).run, server.serve([listener]))
         cleanup.callback(setattr, server, "should_exit", True)
-        # The first of these times out first, and is read last.
+        # Read in reverse order, so that the 30 s timeout would end the wrong connection first.
         unread = [request(b"Connection: close\r\n"), request(b"Connection: close\r\n"), request()]
         server.should_exit = True
         while unread:
             with unread.pop().makefile("rb") as file:
                 assert file.read().count(b"x") == size
             wait_until(lambda: len(connections) <= len(unread))
-            assert {each.client for each in connections} == {each.getsockname() for each in unread}
+            connected = {connection.client for connection in connections}
+            assert connected == {client.getsockname() for client in unread}
     serving.result()
 
 

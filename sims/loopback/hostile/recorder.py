@@ -66,7 +66,7 @@ async def recording(scene: Scene) -> AsyncIterator[Recorder]:
 
 
 async def _listen(sock: socket.socket, recorder: Recorder) -> None:
-    """Own the socket, because a task that has already been woken reads once more after its cancellation."""
+    """Record frames until cancelled. Close the socket here, because a read can follow the cancellation."""
     with closing(sock):
         while True:
             await trio.lowlevel.wait_readable(sock)
