@@ -14,7 +14,7 @@ from gossipgroups.transport.network import KERNEL, current_network
 CLOSE_NOTIFY_SIZE = 31
 """Bytes in TLS 1.2's closing alert with AES-GCM; TLS 1.3 has fewer.
 
-This many may stay unacknowledged, or the idle connection of a lost machine would delay the exit.
+This many may stay unacknowledged, or the idle HTTP/1.1 connection of a lost machine would delay the exit.
 """
 
 
@@ -58,13 +58,16 @@ def finish_tls_closes(connections: Iterable[Any]) -> None:
     anything that it sends afterwards causes a reset, which discards the rest.
     """
     for connection in filter(is_closing, connections):
+        if is_websocket(connection):
+            # Its client may still be answering the messages in its kernel. The stop's limit ends it instead.
+            continue
         transport = connection.transport
         with suppress(AttributeError, OSError):  # closed twice, or already gone
             if transport.get_extra_info("sslcontext") is None:
                 continue
             if _has_delivered_all(transport):
                 _end_input(transport.get_extra_info("socket"))
-            elif not is_websocket(connection):
+            else:
                 # uvicorn would only close it again, and then its buffer could no longer be measured.
                 connection.shutdown = lambda: None
 

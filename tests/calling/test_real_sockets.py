@@ -7,6 +7,7 @@ import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
+from http.client import parse_headers
 
 import httpx
 import httpx2
@@ -14,7 +15,7 @@ import pytest
 
 from gossipgroups import InvalidValue, get_coordinator
 from gossipgroups.calling import AsyncGroupTransport, GroupTransport, Server
-from tests.calling.world import GROUP, config_of, reply, trusting
+from tests.calling.world import GROUP, UPGRADE, config_of, reply, trusting
 from tests.support.process import run, spawned
 from tests.support.waiting import LIMIT, wait_until
 
@@ -122,6 +123,43 @@ def test_tls_connection_ends_when_its_reply_has_left_the_kernel(coordinator, cer
             wait_until(lambda: len(connections) <= len(unread))
             connected = {connection.client for connection in connections}
             assert connected == {client.getsockname() for client in unread}
+    serving.result()
+
+
+@pytest.mark.long
+def test_tls_websocket_client_can_acknowledge_its_backlog_during_the_stop(coordinator, certificate):
+    """Needs uvloop, because asyncio's own loop refuses any data after its TLS close."""
+    run_loop = pytest.importorskip("uvloop").run
+    messages, empty_frame = [b"a", b"b", b"c"], b"\x82\x80\0\0\0\0"
+
+    async def send_and_close(scope, receive, send):
+        await receive()
+        await send({"type": "websocket.accept"})
+        for message in messages:
+            await send({"type": "websocket.send", "bytes": message})
+
+    def connect():
+        raw = socket.create_connection(listener.getsockname(), timeout=LIMIT)
+        return cleanup.enter_context(trusting(certificate).wrap_socket(raw, server_hostname=GROUP))
+
+    config = config_of(send_and_close, ssl_certfile=certificate, timeout_graceful_shutdown=LIMIT)
+    server = Server(config, coordinator, GROUP)
+    with ThreadPoolExecutor() as threads, ExitStack() as cleanup:
+        listener = cleanup.enter_context(socket.create_server(("127.0.0.1", 0)))
+        serving = threads.submit(run_loop, server.serve([listener]))
+        cleanup.callback(setattr, server, "should_exit", True)
+        connect()  # the end of this idle connection shows that the stop has reached the TLS closes
+        client = connect()
+        client.sendall(b"GET / HTTP/1.1\r\nHost: agents\r\n" + UPGRADE + b"\r\n")
+        incoming = cleanup.enter_context(client.makefile("rb"))
+        assert b" 101 " in incoming.readline()
+        parse_headers(incoming)
+
+        server.should_exit = True
+        wait_until(lambda: len(server.server_state.connections) < 2)
+        for message in messages:
+            assert incoming.read(3) == b"\x82\x01" + message
+            client.sendall(empty_frame)
     serving.result()
 
 

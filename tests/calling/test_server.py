@@ -14,7 +14,7 @@ from starlette.responses import Response
 
 from gossipgroups import GossipError, InvalidValue, MemberAlreadyJoined, get_coordinator
 from gossipgroups.calling import Server, advertised
-from tests.calling.world import GROUP, client_of, config_of, reply, simulated, trusting
+from tests.calling.world import GROUP, UPGRADE, client_of, config_of, reply, simulated, trusting
 
 
 async def event_source(scope, receive, send):
@@ -71,10 +71,6 @@ START_EVENTS = {
     "status": 200,
     "headers": [(b"content-type", b"text/event-stream")],
 }
-UPGRADE = (
-    b"Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n"
-    b"Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n"
-)
 
 
 def body_part(data):

@@ -18,6 +18,11 @@ URL = "gossip://seed/shop?bind=0.0.0.0:7946"
 HOSTS = ("seed", "client", *"abcd")
 SETTLING = 1.0
 """Seconds in which a new server becomes a member."""
+UPGRADE = (
+    b"Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n"
+    b"Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n"
+)
+"""The headers that open a WebSocket."""
 
 
 def client_of(http, coordinator, timeout=None, **options):
