@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterable, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager
+from itertools import pairwise
 
 import pytest
 import trio
@@ -20,6 +21,7 @@ from gossipgroups import (
     NodeSuspected,
     Reconnected,
 )
+from gossipgroups.protocol.node import Node
 from gossipgroups.testing import Line, SimulatedNetwork
 from tests.support.waiting import eventually
 
@@ -143,14 +145,25 @@ async def test_node_with_outbound_traffic_blocked_emits_declared_dead(
 @pytest.mark.long
 @pytest.mark.usefixtures("untraced_test")
 @pytest.mark.parametrize("hosts", [["a", "b"], HOSTS])
-async def test_packet_loss_does_not_cause_isolation(
-    network: SimulatedNetwork, autojump_clock: MockClock, hosts: list[str]
+async def test_packet_loss_causes_no_false_isolation(
+    network: SimulatedNetwork, autojump_clock: MockClock, hosts: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """On rare occasions, a node of a pair loses every datagram for two probe periods, and is isolated."""
+    arrivals, receive = {host: [] for host in hosts}, Node.receive
+
+    def record_arrival(node, *args, **kwargs):
+        arrivals[node.state.own.name].append(trio.current_time())
+        return receive(node, *args, **kwargs)
+
+    monkeypatch.setattr(Node, "receive", record_arrival)
     async with events_of(network, hosts) as seen:
         network.line = Line(loss=0.05)
         await trio.sleep(300)
         for host in hosts:
-            assert not of_type(seen[host], Isolated, DeclaredDead)
+            gaps = [end - start for start, end in pairwise([*arrivals[host], trio.current_time()])]
+            silences = [gap for gap in gaps if gap > 2 * gg.Config().probe_period]
+            assert len(of_type(seen[host], Isolated)) <= len(silences) <= 2
+            assert not of_type(seen[host], DeclaredDead)
 
 
 async def test_both_nodes_of_a_split_pair_are_isolated(

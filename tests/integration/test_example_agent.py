@@ -85,7 +85,7 @@ async def test_paused_agent_keeps_its_shards_until_resumed(
 async def test_packet_loss_moves_no_shards(cluster: Cluster, autojump_clock: MockClock) -> None:
     before = cluster.owned()
     cluster.network.line = Line(loss=0.1)
-    for _ in range(60):
+    for _ in range(120):
         await trio.sleep(1)
         assert cluster.owned() == before
     assert cluster.network.tally["lost"] > 100

@@ -89,6 +89,7 @@ def test_tooz_program_that_reaches_no_seed_is_restarted(coordination):
         started.append(host)
         time.sleep(1e6)
 
-    steps = Crash("beta"), Partition({"beta"}), Start("beta"), Wait(4), Heal()
+    # The partition ends between two starts. During one, the jitter of its retries would decide the outcome.
+    steps = Crash("beta"), Partition({"beta"}), Start("beta"), Wait(2.5), Heal()
     Schedule(HOSTS[:2], steps).play(program, backend="threads", within=5)
     assert (attempts.count("beta"), started.count("beta")) == (3, 2)
