@@ -118,7 +118,11 @@ def _select_by_type(
     found: list[Any] = []
     fill = map(found.extend, map(call, [partial(search, *args)]))
     select = compress(found, map(accept, map(type, found)))
-    return list(chain(filter(None, fill), select, iter(found.clear, None)))
+    selected = list(chain(filter(None, fill), select, iter(found.clear, None)))
+    # The search can find this list too. That cycle would keep every result alive until the next collection.
+    results = selected.copy()
+    selected.clear()
+    return results
 
 
 _without_tuples = partial(_select_by_type, partial(is_not, tuple))
