@@ -149,6 +149,7 @@ async def test_packet_loss_causes_no_false_isolation(
     network: SimulatedNetwork, autojump_clock: MockClock, hosts: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """On rare occasions, a node of a pair loses every datagram for two probe periods, and is isolated."""
+    max_silences = 2 if len(hosts) == 2 else 0
     arrivals, receive = {host: [] for host in hosts}, Node.receive
 
     def record_arrival(node, *args, **kwargs):
@@ -162,7 +163,8 @@ async def test_packet_loss_causes_no_false_isolation(
         for host in hosts:
             gaps = [end - start for start, end in pairwise([*arrivals[host], trio.current_time()])]
             silences = [gap for gap in gaps if gap > 2 * gg.Config().probe_period]
-            assert len(of_type(seen[host], Isolated)) <= len(silences) <= 2
+            assert len(of_type(seen[host], Isolated)) <= len(silences)
+            assert len(silences) <= max_silences
             assert not of_type(seen[host], DeclaredDead)
 
 
