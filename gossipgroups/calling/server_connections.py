@@ -59,7 +59,7 @@ def finish_tls_closes(connections: Iterable[Any]) -> None:
     """
     for connection in filter(is_closing, connections):
         if is_websocket(connection):
-            # Its client may still be answering the messages in its kernel. The stop's limit ends it instead.
+            # A client may still answer unread messages, so leave this connection to the stop's time limit.
             continue
         transport = connection.transport
         with suppress(AttributeError, OSError):  # closed twice, or already gone
