@@ -9,7 +9,7 @@ import pytest
 
 from gossipgroups import owner
 from tests.support.job_workers import Workers
-from tests.support.releases import CONFIG, PRESENT, SINCE_0_3, Release
+from tests.support.releases import CONFIG, PRESENT, SINCE_0_3, Release, oldest_and_newest_in_ci
 from tests.support.waiting import wait_until
 
 NAMES = "abc"
@@ -61,7 +61,7 @@ def test_job_is_neither_orphaned_nor_doubled(order, tmp_path):
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux reports closed ports to nodes")
-@pytest.mark.parametrize("commit", SINCE_0_3)
+@pytest.mark.parametrize("commit", oldest_and_newest_in_ci(SINCE_0_3))
 def test_single_job_is_handed_over_between_releases(commit, tmp_path):
     released = Release.from_git(commit)
     with Workers(tmp_path, None, 0.1, CONFIG) as workers:

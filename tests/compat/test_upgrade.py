@@ -27,6 +27,7 @@ from tests.support.releases import (
     Cluster,
     Release,
     cluster,
+    oldest_and_newest_in_ci,
 )
 from tests.support.waiting import LIMIT, wait_until
 
@@ -80,7 +81,8 @@ def test_rolling_upgrade_and_rollback(released: Release, tmp_path: Path, has_key
             group.restart(member_id, released)
 
 
-@pytest.mark.parametrize("released", SINCE_0_4, indirect=True)  # 0.4.0 does not hide a downloading node
+# 0.4.0 does not hide a downloading node.
+@pytest.mark.parametrize("released", oldest_and_newest_in_ci(SINCE_0_4), indirect=True)
 def test_long_downloads_work_between_releases(released: Release, tmp_path: Path) -> None:
     """Each release starts through a seed of the other, with a table that takes several replies."""
     with cluster(tmp_path.name, config=CONFIG | {"repair_datagrams": 2}) as group:
@@ -159,7 +161,7 @@ def test_mixed_releases_jointly_detect_killed_process(released: Release, tmp_pat
 
 
 @linux_only
-@pytest.mark.parametrize("released", SINCE_0_3, indirect=True)
+@pytest.mark.parametrize("released", oldest_and_newest_in_ci(SINCE_0_3), indirect=True)
 def test_releases_answer_each_other(released: Release, tmp_path: Path) -> None:
     value = {"key": "é" * 300, "sizes": [1, 2.5, None]}
     with cluster(tmp_path.name) as group:
@@ -207,7 +209,7 @@ def test_released_owner_is_unsupported_until_it_hands_over(tmp_path: Path) -> No
 
 
 @linux_only
-@pytest.mark.parametrize("released", SINCE_0_4, indirect=True)
+@pytest.mark.parametrize("released", oldest_and_newest_in_ci(SINCE_0_4), indirect=True)
 def test_releases_route_requests_to_each_other(released: Release, tmp_path: Path) -> None:
     with cluster(tmp_path.name) as group:
         group.start("0", released)
@@ -244,6 +246,7 @@ def test_check_diagnoses_a_released_cluster(released: Release, tmp_path: Path) -
         group.check()
 
 
+@pytest.mark.parametrize("released", oldest_and_newest_in_ci(COMMITS), indirect=True)
 def test_schedules_saved_by_a_release_still_load(released: Release) -> None:
     program = "from sims.schedules import *; print(*(dump(draw(seed, 0)) for seed in range(100)), sep='---')"
     for schedule in released.run("-c", program).split("---"):

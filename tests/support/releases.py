@@ -53,6 +53,12 @@ must be detected by its closed port, which takes about one `probe_period`.
 """
 
 
+def oldest_and_newest_in_ci(commits):
+    """Return test parameters that leave the releases in between to `tox -e extended`."""
+    oldest, *between, newest = commits
+    return [oldest, *(pytest.param(commit, marks=pytest.mark.extended) for commit in between), newest]
+
+
 @dataclass(frozen=True)
 class Release:
     """The code of one release."""
