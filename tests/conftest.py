@@ -65,7 +65,12 @@ SMOKE_TESTS = {
 }
 """Files of the long suites with quick tests: those that are not marked, and whose id contains the text."""
 BENCHMARKS = ("calling", "cost", "loopback", "partitioner", "peers", "sealing", "soak", "speed")
-HARNESS_SUITES = ("tests/sims/experiments/", *(f"tests/sims/test_{name}.py" for name in BENCHMARKS))
+HARNESS_SUITES = (
+    "tests/sims/experiments/",
+    "tests/sims/test_invariants.py",
+    "tests/sims/test_report.py",
+    *(f"tests/sims/test_{name}.py" for name in BENCHMARKS),
+)
 GOAL_TESTS = (
     *(
         f"tests/sims/experiments/test_{name}.py"

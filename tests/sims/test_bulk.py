@@ -22,6 +22,7 @@ GROWTH = 1.15
 """Allowed ratio of calls per operation between `MANY` and `FEW`. A linear scan gives 1.5 or more."""
 
 
+@pytest.mark.harness
 def test_command_prints_all_metrics() -> None:
     options = ["--joins", "20", "--groups", "10", "--streams", "3", "--each", "2", "--joined", "30"]
     result = CliRunner().invoke(bulk.main, [*options, "--only", "operations"])

@@ -118,6 +118,7 @@ async def test_relay_records_traffic_when_namespaces_are_unavailable() -> None:
 
 
 @pytest.mark.long
+@pytest.mark.harness
 @pytest.mark.usefixtures("_no_network")
 async def test_node_that_accepts_replays_is_detected(tmp_path: Path) -> None:
     patch = "\n".join(
@@ -133,6 +134,7 @@ async def test_node_that_accepts_replays_is_detected(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.harness
 @pytest.mark.usefixtures("_no_network")
 async def test_node_that_amplifies_traffic_is_detected(tmp_path: Path) -> None:
     patch = "\n".join(

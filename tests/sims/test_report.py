@@ -134,7 +134,6 @@ def test_recording_does_not_affect_the_run(film: Film) -> None:
     assert titles == [title for _, title in film.chapters]
 
 
-@pytest.mark.harness
 def test_recording_is_deterministic(film: Film) -> None:
     code = f"from sims.report.scenario import filmed; print(filmed({SEED}).json())"
     done = subprocess.run(

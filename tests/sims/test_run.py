@@ -504,6 +504,7 @@ def test_schedule_error_suggests_the_closest_field() -> None:
         load('{"seed": 1, "nodse": 2, "up": 2}')
 
 
+@pytest.mark.harness
 def test_speedup_measures_both_commands() -> None:
     result = CliRunner().invoke(speedup.main, ["--nodes", "3", "--kill", "1"])
     assert re.search(r"CPU time: run [\d.]+ s, replay [\d.]+ s, ratio [\d.]+", result.stdout)

@@ -80,6 +80,7 @@ def test_newest_release_is_found_by_number():
 
 
 @pytest.mark.long
+@pytest.mark.harness
 def test_loss_of_half_passes_in_at_most_a_tenth_of_the_latencies():
     misses = list(find_misses(STORED[NEWEST], trials=101))
     assert sum(miss.is_usual for miss in misses) <= len(misses) / 10

@@ -58,6 +58,7 @@ def search_correct(name, data):
 
 
 @pytest.mark.long
+@pytest.mark.harness
 @pytest.mark.parametrize(
     ("name", "steps", "message"),
     [
