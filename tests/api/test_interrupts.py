@@ -126,7 +126,12 @@ def run_in_asyncio(coordinator, armed):
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("run", "polled"), [(run_in_thread, False), (run_in_thread, True), (run_in_asyncio, False)]
+    ("run", "polled"),
+    [
+        (run_in_thread, False),
+        pytest.param(run_in_thread, True, marks=pytest.mark.extended),
+        (run_in_asyncio, False),
+    ],
 )
 def test_exception_at_any_line_of_start_or_stop(run, polled, check_cleanup):
     coordinator, interrupter = make_coordinator(polled=polled), Interrupter(ctrl_c)

@@ -63,7 +63,7 @@ def test_predictions_are_positive_and_quantiles_ordered(preset: str, nodes: int,
     assert config.probe_timeout_min <= prediction.ack_wait <= config.probe_timeout
 
 
-@pytest.mark.long
+@pytest.mark.extended
 @settings(deadline=None, max_examples=10)
 @given(presets, sizes, st.tuples(losses, losses).map(sorted))
 def test_packet_loss_never_improves_predictions(preset: str, nodes: int, pair: list[float]) -> None:
@@ -186,8 +186,8 @@ def test_wait_combines_uniform_period_with_delays() -> None:
 # Comparison with the simulator.
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("connections", [pytest.param(0, marks=pytest.mark.extended), 3])
+@pytest.mark.extended
+@pytest.mark.parametrize("connections", [0, 3])
 def test_predictions_match_a_short_simulation(connections: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(PRESETS, "lan", lambda: Config.lan().but(connections=connections))
     # Without TCP, the time to the next probe spreads a crash's detection over a whole period.

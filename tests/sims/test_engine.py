@@ -36,6 +36,7 @@ def cluster(
     return simulation, processes
 
 
+@pytest.mark.extended
 def test_trace_is_independent_of_hash_seed() -> None:
     code = (
         "from sims.schedules import draw, replay\n"

@@ -367,6 +367,7 @@ FAULTS = st.fixed_dictionaries(
 )
 
 
+@pytest.mark.extended
 @settings(max_examples=25, deadline=None)
 @given(st.lists(FAULTS, min_size=1, max_size=3), st.integers(0, 1000))
 def test_views_recover_from_overlapping_faults(faults, seed: int) -> None:
@@ -395,6 +396,7 @@ def test_summary_fits_one_screen() -> None:
     assert "at 10 s: cut [b]x[/b] for 20 s" in lines
 
 
+@pytest.mark.extended
 @without_shift()
 def test_runs_are_pooled_identically_by_worker_processes() -> None:
     flags = "--nodes 4 --power-off 1"

@@ -346,7 +346,7 @@ print(seen)
 """
 
 
-@pytest.mark.long
+@pytest.mark.extended
 @pytest.mark.parametrize("backend", BACKENDS)
 def test_printed_schedule_is_reproducible_across_processes(backend: Backend) -> None:
     source = PRINTED.format(backend=backend, schedule=repr(Schedule(HOSTS, STEPS, seed=3)))

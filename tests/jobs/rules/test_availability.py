@@ -11,6 +11,7 @@ from sims.jobs.plain.cases import LONG_FAULT, SCENARIOS, draw
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("untraced")]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("scenario", SCENARIOS)
 def test_bounds_hold_in_a_drawn_case(scenario):
     seed = SCENARIOS.index(scenario)

@@ -143,7 +143,7 @@ async def takeover_ratio(seed):
         return (runs[-1].started - crashed_at) / (max(leaves) - crashed_at)
 
 
-@pytest.mark.long
+@pytest.mark.extended
 @pytest.mark.usefixtures("untraced_test")
 async def test_takeover_typically_takes_less_than_three_leave_latencies(autojump_clock):
     assert median([await takeover_ratio(seed) for seed in range(5)]) < 3
