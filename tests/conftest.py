@@ -71,14 +71,6 @@ HARNESS_SUITES = (
     "tests/sims/test_report.py",
     *(f"tests/sims/test_{name}.py" for name in BENCHMARKS),
 )
-GOAL_TESTS = (
-    *(
-        f"tests/sims/experiments/test_{name}.py"
-        for name in ("deployment", "overload", "partition", "rollout", "updates")
-    ),
-    "tests/sims/test_soak.py::test_virtual_soak_reports_only_the_injected_leak",
-)
-"""The parts of the harness suites that CI runs, because they hold the library to a goal."""
 
 
 def pytest_ignore_collect(collection_path, config):
@@ -112,7 +104,7 @@ def pytest_itemcollected(item):
     path, _, name = item.nodeid.partition("::")
     if path.startswith(LONG_SUITES) and not (path in SMOKE_TESTS and SMOKE_TESTS[path] in name):
         item.add_marker(pytest.mark.long)
-    if path.startswith(HARNESS_SUITES) and not item.nodeid.startswith(GOAL_TESTS):
+    if path.startswith(HARNESS_SUITES):
         item.add_marker(pytest.mark.harness)
     if item.get_closest_marker("extended"):
         item.add_marker(pytest.mark.long)

@@ -14,7 +14,6 @@ from tests.sims.experiments.plots import checked_plot
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("untraced")]
 
 
-@pytest.mark.extended
 def test_quick_form_meets_the_goal(tmp_path):
     (case,) = cases(Scale(quick=True, seed=0))
     (row,) = run(case)

@@ -25,7 +25,6 @@ def rows() -> list[Row]:
     ]
 
 
-@pytest.mark.extended
 def test_updates_delay_joins_and_leaves_by_less_than_half_a_batch(rows: list[Row]) -> None:
     quiet, busy = rows
     # One run has too few changes for a stable median.
