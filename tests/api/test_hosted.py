@@ -258,7 +258,7 @@ async def test_hosted_members_neither_own_jobs_nor_delay_a_takeover(autojump_clo
         assert sorted(owners.values()) == list("aaabbb")
 
 
-@pytest.mark.long
+@pytest.mark.extended
 @pytest.mark.parametrize("delay", [0.0, 0.1])
 async def test_thousands_of_joins_hardly_delay_a_takeover(autojump_clock, delay):
     async def takeover(joins):

@@ -20,7 +20,7 @@ from tests.support.local_socket import wait_for_local_socket
 from tests.support.process import Process
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.extended  # CI runs tests/cli/test_check.py
 
 SEED = ("--seeds", "10.5.0.1:7946")
 BIND = ("--bind", "0.0.0.0:7946")

@@ -26,7 +26,7 @@ EXAMPLES = 15
 WORKERS = ("one", "two", "three")
 
 
-@pytest.mark.long
+@pytest.mark.extended
 @settings(PATIENT, max_examples=2)
 @given(schedules(WORKERS, most=4))
 @example(Schedule(WORKERS, (Partition({"one"}), Wait(10.0), Heal(), Wait(5.0), Crash("two"))))
@@ -79,6 +79,7 @@ def test_every_shard_has_one_agent(schedule: Schedule) -> None:
     schedule.play(program, after_calm=every_shard_has_one_agent, within=30)
 
 
+@pytest.mark.extended
 @settings(PATIENT, max_examples=EXAMPLES)
 @given(schedules(property_test.HOSTS))
 def test_every_shard_has_one_asyncio_agent(schedule: Schedule) -> None:

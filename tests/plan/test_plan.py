@@ -48,7 +48,7 @@ def rates_of(prediction: Plan) -> list[tuple[float, float]]:
     return [(value.datagrams, value.bytes) for value in rates]
 
 
-@pytest.mark.long
+@pytest.mark.extended
 @settings(deadline=None, max_examples=12)
 @given(presets, sizes, losses)
 def test_predictions_are_positive_and_quantiles_ordered(preset: str, nodes: int, loss: float) -> None:
@@ -92,7 +92,7 @@ def test_latency_and_cost_grow_with_cluster_size(preset: str, loss: float) -> No
         assert smaller.memory < larger.memory
 
 
-@pytest.mark.long
+@pytest.mark.extended
 @pytest.mark.usefixtures("untraced_test")
 def test_config_fields_have_the_expected_effects() -> None:
     baseline = planned("lan", 32, 0.05)

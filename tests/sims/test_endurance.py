@@ -34,7 +34,13 @@ def elapsed():
     return int(trio.current_time() - UPTIME)
 
 
-@pytest.mark.parametrize("condition", CONDITIONS)
+IN_CI = ("dead-seed", "partition", "wrong-key")
+
+
+@pytest.mark.parametrize(
+    "condition",
+    [name if name in IN_CI else pytest.param(name, marks=pytest.mark.extended) for name in CONDITIONS],
+)
 def test_cluster_recovers_from_long_running_fault(condition):
     result = command(f"{condition} --hours=0.05 --slowdown=1")
     assert result.exit_code == 0, result.output

@@ -76,7 +76,7 @@ def _few_kills(monkeypatch: pytest.MonkeyPatch) -> None:
 pytestmark = pytest.mark.usefixtures("_few_kills")
 
 
-@pytest.mark.long
+@pytest.mark.extended
 async def test_unencrypted_cluster_withstands_attacks() -> None:
     found = await attack("flood, tiny", "questions", "forged source", "replays", keyed=False)
     questions, replays, life = assault(found["questions"]), assault(found["replays"]), found["meanwhile"]

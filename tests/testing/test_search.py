@@ -250,7 +250,7 @@ class TestAgent(unittest.TestCase):
     assert drawn(6, cases=1) != alone  # which has the same length limit
 
 
-@pytest.mark.long
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("source", "expected"),
     [
@@ -287,7 +287,7 @@ def test_malformed_node_id_is_rejected(test, expected):
     assert expected in result.output
 
 
-@pytest.mark.long
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("action", "expected"),
     [

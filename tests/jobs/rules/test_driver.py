@@ -107,7 +107,7 @@ async def rule_steps(monkeypatch, members, keys, shards=None):
     return steps[:3]
 
 
-@pytest.mark.long
+@pytest.mark.extended
 @pytest.mark.usefixtures("untraced_test")
 async def test_work_grows_linearly_with_the_keys(network, autojump_clock, monkeypatch):
     few, many = [await rule_steps(monkeypatch, 4, keys) for keys in (15, 150)]

@@ -24,7 +24,9 @@ from tests.jobs.rules.trial import Disturb, Workload
 COUNT = int(os.environ.get("GOSSIPGROUPS_JOB_SCHEDULES", "3"))
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("untraced"), pytest.mark.timeout(600 + 5 * COUNT)]
 search = settings(PATIENT, max_examples=COUNT)
-on_each_backend = pytest.mark.parametrize("backend", ["trio", "asyncio"])
+on_each_backend = pytest.mark.parametrize(
+    "backend", ["trio", pytest.param("asyncio", marks=pytest.mark.extended)]
+)
 
 
 @on_each_backend

@@ -24,7 +24,7 @@ def stop_together(seed, size, staying, loss, *, reports_closed_ports):
     return simulation, processes[:staying], processes[staying:]
 
 
-@pytest.mark.long
+@pytest.mark.extended
 @pytest.mark.usefixtures("untraced_test")
 @pytest.mark.parametrize(("loss", "reports_closed_ports"), [(0, True), (0.2, False)])
 def test_concurrent_leaves_are_confirmed_promptly(loss, reports_closed_ports):

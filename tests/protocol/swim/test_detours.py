@@ -53,7 +53,8 @@ class Failures(Watcher):
 
 
 @pytest.mark.parametrize(
-    "count", [5, 12, pytest.param(30, marks=pytest.mark.long), pytest.param(80, marks=pytest.mark.extended)]
+    "count",
+    [5, 12, pytest.param(30, marks=pytest.mark.extended), pytest.param(80, marks=pytest.mark.extended)],
 )
 def test_partially_reachable_node_is_declared_dead_at_most_twice(count: int) -> None:
     failures = Failures()
