@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import random
-from itertools import cycle
+from itertools import chain, cycle
 from math import inf
 
 import pytest
@@ -20,7 +20,14 @@ from gossipgroups.protocol.anti_entropy import (
     REPLY_RATE,
     Reconciler,
 )
-from gossipgroups.protocol.groups.digest import BUCKETS, DigestTree, interval, pack_hashes, read_summary
+from gossipgroups.protocol.groups.digest import (
+    BUCKETS,
+    DigestTree,
+    interval,
+    pack_hashes,
+    read_summary,
+    unpack_hashes,
+)
 from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.ids import Peer
 from gossipgroups.protocol.registers import MAX_CAPABILITIES, MembershipRegister, Register, decode_register
@@ -291,6 +298,34 @@ def test_hash_listings_are_bounded_and_eventually_cover_all_buckets() -> None:
             assert firsts == sorted(firsts)
             listed.update(first >> 58 for first in firsts)
     assert listed == set(range(BUCKETS))
+
+
+def _hashes_listed_in_repeated_replies(side, request):
+    listed = set()
+    for _ in range(100):
+        side.receive(a_peer(2), [request])
+        for section in chain.from_iterable(side.send()):
+            if isinstance(section, Hashes):
+                for span in section.intervals:
+                    listed.update(unpack_hashes(span.hashes))
+    return listed
+
+
+@pytest.mark.parametrize("count", [3300, 3600])
+def test_listing_that_would_fit_only_in_full_datagrams_covers_all_buckets(count):
+    """Buckets keep differing while their records lack a node, which may be in the last bucket."""
+    side = Side(1, _records(count, 5))
+    all_differ = Buckets(2**64 - 1, pack_hashes([1] * BUCKETS))
+    assert len(_hashes_listed_in_repeated_replies(side, all_differ)) == count
+
+
+@pytest.mark.long
+def test_large_bucket_is_covered_although_registers_fill_most_of_the_reply():
+    side = Side(1, _records(12_000, 5), Config.lan().but(repair_datagrams=4))
+    crowded = side.replica.compared[0]
+    assert len(crowded) > anti_entropy.HASHES_PER_MESSAGE
+    others_are_empty = Buckets(1, pack_hashes([1]))
+    assert len(_hashes_listed_in_repeated_replies(side, others_are_empty)) == len(crowded)
 
 
 def test_replies_per_peer_and_turn_are_bounded() -> None:
