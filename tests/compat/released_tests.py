@@ -53,6 +53,12 @@ SKIPPED = {
     "it expects dead nodes in 'lacked_by', which made a finished rotation look unfinished": (
         "cli/test_keys.py::test_keys_list_omits_dead_nodes_that_have_restarted",
     ),
+    "it refuses the new JSON field 'lacked_by_dead'": (
+        "cli/test_keys.py::test_running_nodes_reload_rotated_keys",
+    ),
+    "it expects an early switch of keys to split the cluster, or `keys list` to call any unused key new": (
+        "cli/test_keys.py::test_keys_list_shows_node_cut_off_by_rotation",
+    ),
     "it pins the order of two concurrent events, which depends on the protocol's random draws": (
         "testing/test_history.py::test_timeline_shows_an_overlap_and_its_cause",
     ),
@@ -71,7 +77,7 @@ def passes(commit):
             for tests in SKIPPED.values()
             for test in tests
         ]
-        options = ["-q", "-m", "not long", "-n", "3", "--dist", "worksteal", *skipped, *sys.argv[1:]]
+        options = ["-q", "-m", "not harness", "-n", "3", "--dist", "worksteal", *skipped, *sys.argv[1:]]
         command = [sys.executable, "-m", "pytest", *options, *(f"tests/{suite}" for suite in SUITES)]
         return subprocess.run(command, cwd=folder, check=False).returncode == 0
 
