@@ -26,8 +26,8 @@ MAX_CLEANUP = 0.3
 
 APIS = "trio", "asyncio", "threads"
 GRACEFUL_FAULTS = "terminate", "drain", "surge"
-OLD_RELEASE = "cd70f01a"
-"""0.8.0, which half of the workers of a mixed history run."""
+OLD_RELEASE = "8b341762"
+"""0.9.0, which half of the workers of a mixed history run."""
 
 CALM_FILE = "calm"
 """Once this file exists in a history's folder, the workers stop changing their memberships."""
@@ -64,9 +64,10 @@ class Settings:
     """The longest time that a shard normally takes to load."""
     pace: float = 0.5
     """The typical time between a worker's changes to one group, and between its requests to one job."""
-    version: int = 5
+    version: int = 6
     """The version of the workload. In 1, which 0.6.0 ran, there are no directories, and old workers have no
-    `Share`. Hosted members came with 3. Old workers have both since 4, and run 0.8.0 since 5."""
+    `Share`. Hosted members came with 3. Old workers have both since 4. They run 0.8.0 in 5, and 0.9.0
+    in 6."""
 
     @property
     def max_callers(self) -> int:

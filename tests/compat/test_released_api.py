@@ -24,6 +24,7 @@ ROOT = Path(__file__).parents[2]
 
 PACKAGES = (
     "gossipgroups",
+    "gossipgroups.calling",
     "gossipgroups.jobs",
     "gossipgroups.plan",
     "gossipgroups.testing",

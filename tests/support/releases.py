@@ -29,8 +29,18 @@ from sims.scorecard.archive import CommitUnavailable, extract
 from tests.support.process import Output
 from tests.support.waiting import LIMIT, wait_until
 
-COMMITS = ("d0d57af", "1eb9aff", "853ebcc", "fbb1805", "3148efe", "40fae4e", "997d9da", "cd70f01a")
-"""The released commits, oldest first: 0.1.0 to 0.8.0."""
+COMMITS = (
+    "d0d57af",
+    "1eb9aff",
+    "853ebcc",
+    "fbb1805",
+    "3148efe",
+    "40fae4e",
+    "997d9da",
+    "cd70f01a",
+    "8b341762",
+)
+"""The released commits, oldest first: 0.1.0 to 0.9.0."""
 SINCE_0_3 = COMMITS[2:]
 """Those that have `ask`, `run_shards`, `Majority` and scenario files."""
 SINCE_0_4 = COMMITS[3:]
