@@ -3,7 +3,8 @@
 Key material leaves this module only through `Key.secret` (for the cipher) and `Key.text` (for storage). It
 must never appear in a `repr`, an error message or a traceback.
 
-A key ring is never empty, and its key ids are unique. The first (primary) key encrypts, and all keys decrypt.
+A key ring is never empty, and its key ids are unique. The first (primary) key is preferred for encryption
+(`key_choice.py`), and all keys decrypt.
 
 The pseudo-key `PLAIN` represents unencrypted traffic, so enabling encryption is an ordinary key rotation.
 """
@@ -14,6 +15,7 @@ import base64
 import binascii
 import re
 from collections.abc import Callable, Iterable
+from functools import lru_cache
 from hashlib import blake2b
 from typing import NoReturn
 from urllib.parse import unquote
@@ -129,7 +131,7 @@ PLAIN: Key = _Plain()
 
 
 class KeyRing:
-    """An immutable list of keys. The first encrypts outgoing datagrams, and all decrypt incoming ones."""
+    """An immutable list of keys. All decrypt, and the first one that a receiver accepts encrypts."""
 
     __slots__ = ("keys",)
 
@@ -251,3 +253,21 @@ def unpack_key_ids(packed: bytes) -> tuple[str, ...]:
     """Decode the key ids in a node register, primary key first."""
     ids = (packed[at : at + KEY_ID_BYTES] for at in range(0, len(packed), KEY_ID_BYTES))
     return tuple(PLAIN.id if packed_id == PLAIN.packed_id else packed_id.hex() for packed_id in ids)
+
+
+@lru_cache(maxsize=256)  # each datagram needs this, and a cluster has few distinct rings
+def first_accepted(key_ids: tuple[str, ...], packed: bytes) -> str | None:
+    """Return the first of `key_ids` that a node accepts, given the key ids in its register."""
+    accepted = unpack_key_ids(packed) or (PLAIN.id,)
+    return next((key_id for key_id in key_ids if advertised_id(key_id) in accepted), None)
+
+
+@lru_cache(maxsize=256)
+def have_common_key(packed: bytes, other_packed: bytes) -> bool:
+    """Return whether two nodes accept a common key, given the key ids in their registers."""
+    return first_accepted(unpack_key_ids(packed) or (PLAIN.id,), other_packed) is not None
+
+
+def advertised_id(key_id: str) -> str:
+    """Return a key id as nodes advertise it. An old key's id may collide with that of `PLAIN`."""
+    return PLAIN.id if key_id == PLAIN.packed_id.hex() else key_id

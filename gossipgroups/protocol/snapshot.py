@@ -19,7 +19,7 @@ from gossipgroups.errors import GroupNotCreated, MemberNotJoined
 from gossipgroups.protocol.groups.epochs import epoch_of, exists
 from gossipgroups.protocol.groups.view import capabilities_of
 from gossipgroups.protocol.ids import CLAIM_GROUPS, Address, NodeId
-from gossipgroups.protocol.keys import PLAIN, unpack_key_ids
+from gossipgroups.protocol.keys import PLAIN, advertised_id, unpack_key_ids
 from gossipgroups.protocol.registers import REGISTER_CACHE, MembershipRegister, NodeRegister
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.status import Status
@@ -210,11 +210,11 @@ class Snapshot:
 
     def without_key(self, key_id: str) -> tuple[str, ...]:
         """Return the names of the live nodes that lack a key."""
-        return self._live_names(lambda node: _advertised_id(key_id) not in _key_ids(node))
+        return self._live_names(lambda node: advertised_id(key_id) not in _key_ids(node))
 
     def sealing_with(self, key_id: str) -> tuple[str, ...]:
         """Return the names of the live nodes that encrypt with a key."""
-        return self._live_names(lambda node: _key_ids(node)[0] == _advertised_id(key_id))
+        return self._live_names(lambda node: _key_ids(node)[0] == advertised_id(key_id))
 
     def _live_names(self, which: Callable[[NodeInfo], bool]) -> tuple[str, ...]:
         return tuple(node.name for node in self.nodes() if node.status.live and which(node))
@@ -253,8 +253,3 @@ class Snapshot:
 def _key_ids(node: NodeInfo) -> tuple[str, ...]:
     """Return a node's key ids, treating a node without keys as having only `PLAIN`."""
     return node.key_ids or (PLAIN.id,)
-
-
-def _advertised_id(key_id: str) -> str:
-    """Return a key id as nodes advertise it. An old key's id may collide with that of `PLAIN`."""
-    return PLAIN.id if key_id == PLAIN.packed_id.hex() else key_id

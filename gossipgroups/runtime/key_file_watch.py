@@ -1,7 +1,8 @@
 """Reloads a coordinator's key file when it changes.
 
-If the file is unreadable or empty, the node keeps its current keys and logs one warning. The switch to a new
-first key waits for the peers. A premature removal is applied, with a warning that names whom it cuts off.
+If the file is unreadable or empty, the node keeps its current keys and logs one warning. A premature removal
+is applied, with a warning that names the nodes that still use the key. `KeyWaitLog` names any that it cuts
+off.
 """
 
 from __future__ import annotations
@@ -90,18 +91,11 @@ async def _apply_changes(
                 coordinator=name,
                 keys=ring.ids,
             )
-            if without := get_snapshot().without_key(ring.ids[0]):
-                logger.warning(
-                    "key %(key)s is missing on %(nodes)s, which cannot decrypt this node's datagrams",
-                    coordinator=name,
-                    key=ring.ids[0],
-                    nodes=name_list(without),
-                )
             for key_id in set(known.ids if known else ()).difference(ring.ids):
                 if users := get_snapshot().sealing_with(key_id):
                     logger.warning(
                         "removed key %(key)s is still used by %(nodes)s, whose datagrams will be dropped "
-                        "until they use another key",
+                        "unless they use another key for this node",
                         coordinator=name,
                         key=key_id,
                         nodes=name_list(users),

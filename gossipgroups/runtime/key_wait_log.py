@@ -1,4 +1,4 @@
-"""Warns while a node delays the switch to a new key, because removing the old one would split the cluster."""
+"""Names the live nodes that a rotation waits for, and those with which a node no longer shares a key."""
 
 from __future__ import annotations
 
@@ -17,23 +17,41 @@ class KeyWaitLog:
 
     def __init__(self, name: str, choice: KeyChoice) -> None:
         self._name, self._choice = name, choice
-        self._remind_at = -inf
+        self._remind_of_wait_at = -inf
+        self._remind_of_cut_off_at = -inf
 
     def check(self, now: float) -> None:
-        """Warn if this node does not use its first key, because peers lack it."""
+        """Warn if live peers lack this node's first key."""
         choice = self._choice
-        if not choice.waits_for:
-            if self._remind_at > -inf:
-                logger.info(
-                    "coordinator %(coordinator)r no longer delays its key switch", coordinator=self._name
-                )
-            self._remind_at = -inf
-        elif now >= self._remind_at and choice.preferred is not None:
-            self._remind_at = now + REMINDER_INTERVAL
+        if choice.waits_for:
+            self._warn_of_wait(now)
+        elif self._remind_of_wait_at > -inf:
+            self._remind_of_wait_at = -inf
+            logger.info("coordinator %(coordinator)r no longer delays its key switch", coordinator=self._name)
+        if choice.cut_off:
+            self._warn_of_cut_off(now)
+        else:
+            self._remind_of_cut_off_at = -inf
+
+    def _warn_of_wait(self, now: float) -> None:
+        if now >= self._remind_of_wait_at:
+            self._remind_of_wait_at = now + REMINDER_INTERVAL
             logger.warning(
-                "key %(key)s is missing on %(nodes)s, so coordinator %(coordinator)r does not use it yet; "
-                "update the key files that are behind",
+                "key %(key)s is missing on %(nodes)s, so coordinator %(coordinator)r does not use it yet for "
+                "those nodes; update the key files that are behind",
                 coordinator=self._name,
-                key=choice.preferred.ids[0],
-                nodes=name_list(choice.waits_for),
+                key=self._choice.first,
+                nodes=name_list(self._choice.waits_for),
+            )
+
+    def _warn_of_cut_off(self, now: float) -> None:
+        if now >= self._remind_of_cut_off_at:
+            self._remind_of_cut_off_at = now + REMINDER_INTERVAL
+            logger.warning(
+                "key %(key)s is missing on %(nodes)s, which cannot decrypt this node's datagrams, so "
+                "coordinator %(coordinator)r cannot exchange messages with them; update the key files that "
+                "are behind",
+                coordinator=self._name,
+                key=self._choice.first,
+                nodes=name_list(self._choice.cut_off),
             )

@@ -150,8 +150,8 @@ def _diagnose_keys(start: Startup, node: NodeReport | None) -> Iterator[Finding]
     elif node is not None and node.key_ids != start.key_ids and {*node.key_ids} == {*start.key_ids}:
         yield note(
             Cause.KEYS,
-            f"{node.name} does not use key {start.key_ids[0]} yet, although it is first in the key file: "
-            "'gossipgroups keys list' shows which nodes lack it",
+            f"{node.name} does not use key {start.key_ids[0]} yet for all peers, although it is first in the "
+            "key file: 'gossipgroups keys list' shows which nodes lack it",
         )
     elif node is not None and node.key_ids != start.key_ids:
         if start.key_ids:

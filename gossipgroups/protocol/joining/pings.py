@@ -20,8 +20,6 @@ class SentPing(NamedTuple):
 
     peer: Peer
     sent_at: float
-    has_all_keys: bool
-    """Whether it is repeated under the other keys."""
 
 
 class OutstandingPings:
@@ -37,7 +35,7 @@ class OutstandingPings:
         """All outstanding pings."""
         return self._pending.values()
 
-    def add(self, peer: Peer, now: float, *, has_all_keys: bool) -> int:
+    def add(self, peer: Peer, now: float) -> int:
         """Record a ping that is being sent, and return its number."""
         number = self._numbers.draw()
         while self._pending:
@@ -45,7 +43,7 @@ class OutstandingPings:
             if len(self._pending) < MAX_PENDING_PINGS and now - ping.sent_at < MAX_PING_AGE:
                 break
             del self._pending[oldest]
-        self._pending[number] = SentPing(peer, now, has_all_keys)
+        self._pending[number] = SentPing(peer, now)
         return number
 
     def pop(self, number: int) -> SentPing | None:
@@ -63,7 +61,3 @@ class OutstandingPings:
     def destination(self, number: int) -> Address | None:
         """Return the destination of ping `number`, or `None` if it is not outstanding."""
         return self._pending[number].peer.address if number in self._pending else None
-
-    def has_all_keys(self, number: int) -> bool:
-        """Return whether ping `number` is outstanding, and was sent under every key."""
-        return number in self._pending and self._pending[number].has_all_keys

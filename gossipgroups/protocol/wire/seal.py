@@ -140,13 +140,9 @@ class KeyedSeal:
             self._head = _VERSIONS[SEALED] + first.packed_id
             self._salting = blake2b(key=first.secret, digest_size=SALT_BYTES, person=b"gossipgroups slt")
 
-    def with_other_keys(self) -> list[KeyedSeal]:
-        """Return a seal for each key that is not the primary one."""
-        return [self.with_key(key) for key in self.ring.keys[1:]]
-
-    def with_key(self, key: Key) -> KeyedSeal:
-        """Return a seal for the same cluster that has only this key."""
-        return KeyedSeal(self._name, KeyRing([key]), self.entropy)
+    def split(self) -> dict[str, KeyedSeal]:
+        """Return a seal for the same cluster for each single key, by key id."""
+        return {key.id: KeyedSeal(self._name, KeyRing([key]), self.entropy) for key in self.ring.keys}
 
     def seal(self, header: bytes, payload: bytes) -> bytes:
         """Build a datagram using the primary key."""
