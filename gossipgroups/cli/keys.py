@@ -9,6 +9,7 @@ import json
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass
+from itertools import combinations
 from typing import Any
 
 import click
@@ -113,7 +114,7 @@ def keys_add(file: str, source: str | None, plain: bool) -> None:
 @click.argument("key_id")
 @reported_errors()
 def keys_use(file: str, key_id: str) -> None:
-    """Start encrypting with key KEY_ID in FILE. Nodes switch once all live nodes have the key.
+    """Start encrypting with key KEY_ID in FILE. Nodes keep another key for peers that lack it.
 
     Use "plain" as the id to stop encrypting.
     """
@@ -189,6 +190,8 @@ def _show_keys(connection: Connection, selector: str | None, as_json: bool) -> N
         for usage in usages:
             for line in _advise(usage, len(live), names):
                 print(line)
+        for line in _name_disconnected(live):
+            print(line)
 
 
 def _dead_without_successor(nodes: Sequence[_Node], live: Sequence[_Node]) -> list[_Node]:
@@ -200,7 +203,7 @@ def _dead_without_successor(nodes: Sequence[_Node], live: Sequence[_Node]) -> li
 
 
 def _key_ids_of(node: _Node) -> Sequence[str]:
-    """Return the ids of the keys that a node accepts. It encrypts with the first."""
+    """Return the ids of the keys that a node accepts. The first is the one that it counts as using."""
     return node["key_ids"] or [PLAIN.id]
 
 
@@ -225,6 +228,17 @@ def _advise(usage: _KeyUsage, live_count: int, names: Mapping[str, str]) -> Iter
     if usage.used_by and usage.lacked_by_dead:
         absent = _list_names(usage.lacked_by_dead, names)
         yield f"Not counted, because dead: {absent}. Any that still runs needs key {usage.key_id}."
+
+
+def _name_disconnected(live: Sequence[_Node]) -> Iterator[str]:
+    """Yield a warning for each two sets of nodes that are in one cluster only because of third nodes."""
+    names_by_keys: dict[frozenset[str], list[str]] = {}
+    for node in live:
+        names_by_keys.setdefault(frozenset(_key_ids_of(node)), []).append(node["name"])
+    for (key_ids, names), (other_ids, other_names) in combinations(names_by_keys.items(), 2):
+        if key_ids.isdisjoint(other_ids):
+            fewer, more = (name_list(tuple(each)) for each in sorted((names, other_names), key=len))
+            yield f"No messages pass between {fewer} and {more}, because they have no key in common."
 
 
 def _list_names(node_ids: Iterable[str], names: Mapping[str, str]) -> str:
