@@ -107,14 +107,26 @@ def test_stop_at_any_moment_of_the_start_is_no_failure():
 @pytest.mark.parametrize("is_restarted", [False, True])
 def test_sole_seed_gossips_repairs_except_for_its_own_download(is_restarted, monkeypatch):
     simulation = Simulation(1)
-    seed, peer = start_nodes(simulation, 2)
+    seed, *peers = start_nodes(simulation, 3)
     simulation.advance(3.0)
     if is_restarted:
         simulation.crash(seed)
         seed = simulation.start(seed.address)
     group, gossiped, add = GroupRegister("g", 1), [], RumourQueue.add
-    peer.node._merge(group, peer.node._clock.now, gossip=False)
+    for peer in peers:
+        peer.node._merge(group, peer.node._clock.now, gossip=False)
     monkeypatch.setattr(RumourQueue, "add", lambda *given: (gossiped.append(given[1]), add(*given)))
     assert simulation.advance_until(lambda: "g" in seed.node.state.replica.groups, 10.0)
     assert not seed.node.joined
     assert (group in gossiped) is not is_restarted
+
+
+def test_repaired_register_is_not_gossiped_back_to_the_only_peer(monkeypatch):
+    simulation = Simulation(1)
+    seed, peer = start_nodes(simulation, 2)
+    simulation.advance(3.0)
+    group, gossiped = GroupRegister("g", 1), []
+    seed.node._merge(group, seed.node._clock.now, gossip=False)
+    monkeypatch.setattr(RumourQueue, "add", lambda self, register, transmits: gossiped.append(register))
+    assert simulation.advance_until(lambda: "g" in peer.node.state.replica.groups, 10.0)
+    assert not gossiped
