@@ -1,4 +1,4 @@
-"""A node's direct observations of its peers. They are for diagnostics and do not affect the protocol."""
+"""A node's direct observations of its peers. They serve diagnostics, and a few of the protocol's timers."""
 
 from __future__ import annotations
 

@@ -488,7 +488,15 @@ def test_repair_example_matches_real_exchange() -> None:
     nodes = ("node register of A", "node register of B")
     outboxes = {node_id: Outbox(node_id, TaggedSeal(CLUSTER)) for node_id in (A, B)}
     initiator, responder = (
-        Reconciler(_replica(*nodes, own), outboxes[node_id], Config(), lambda _: 0, random.Random(1), 0.0)
+        Reconciler(
+            _replica(*nodes, own),
+            outboxes[node_id],
+            Config(),
+            lambda _: 0,
+            lambda _: 0.0,
+            random.Random(1),
+            0.0,
+        )
         for node_id, own in ((A, "group register"), (B, "membership register"))
     )
 

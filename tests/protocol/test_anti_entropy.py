@@ -84,6 +84,7 @@ class Side:
     def __init__(self, number: int, stored: list[Register], config: Config = Config.lan()) -> None:
         self.number = number
         self.now = 0.0
+        self.round_trip = 0.0
         self.peer = a_peer(number)
         self.replica: Replica = replica_of(stored)
         self.outbox = Outbox(an_id(number), TaggedSeal(CLUSTER))
@@ -94,6 +95,7 @@ class Side:
             self.outbox,
             config,
             lambda register: self.ages.get(register, 0),
+            lambda node_id: self.round_trip,
             random.Random(number),
             0.0,
         )
@@ -538,3 +540,63 @@ def test_truncated_reply_always_has_hashes(datagrams: int) -> None:
     asker.reconciler.start(other.peer, 1.0)
     other.receive(asker.peer, *asker.send())
     assert any(isinstance(section, Hashes) for sections in other.send() for section in sections)
+
+
+def _first_messages(side, request, kind):
+    """Return the first message of this kind from each of many replies to the same request."""
+    messages = []
+    for _ in range(200):
+        side.receive(a_peer(2), [request])
+        sections = chain.from_iterable(side.send())
+        messages.append(next(section for section in sections if isinstance(section, kind)))
+    return messages
+
+
+def test_every_unlisted_register_is_sometimes_in_the_first_datagram():
+    side = Side(1, stored := _records(200, 5))
+    repairs = _first_messages(side, _listing([]), Repair)
+    assert {packed for repair in repairs for packed in repair.registers} == {each.packed for each in stored}
+
+
+def test_every_missing_hash_is_sometimes_requested_in_the_first_datagram():
+    missing = _records(2 * anti_entropy.HASHES_PER_MESSAGE, 5)
+    wants = _first_messages(Side(1, []), _listing(missing), Want)
+    assert {key for want in wants for key in unpack_hashes(want.hashes)} == {each.hash for each in missing}
+
+
+def test_every_hash_is_sometimes_listed_in_the_first_datagram():
+    side = Side(1, stored := _records(600, 5))
+    listings = _first_messages(side, Buckets(2**64 - 1, pack_hashes([1] * BUCKETS)), Hashes)
+    listed = {key for listing in listings for span in listing.intervals for key in unpack_hashes(span.hashes)}
+    assert listed == {register.hash for register in stored}
+
+
+def test_unlisted_node_is_always_in_the_first_datagram():
+    side = Side(1, [*_records(200, 5), a_node(7)])
+    assert all(a_node(7).packed in repair.registers for repair in _first_messages(side, _listing([]), Repair))
+
+
+def test_first_two_datagrams_of_a_reply_have_registers_and_hashes():
+    """The records for the empty buckets may be useless without a group in another bucket."""
+    side = Side(1, _records(3000, 5))
+    side.receive(a_peer(2), [Buckets(1, pack_hashes([1]))])
+    assert {type(section) for sections in side.send()[:2] for section in sections} == {Repair, Hashes}
+
+
+@pytest.mark.parametrize(("stored", "received", "is_corrected"), [(2, 1, True), (1, 1, False), (1, 2, False)])
+def test_only_an_outdated_register_is_answered_with_the_stored_version(stored, received, is_corrected):
+    side = Side(1, [register := a_record("g", "m", 1, clock=stored)])
+    side.reconciler.correct(a_peer(2), [a_record("g", "m", 1, clock=received)], 0.0)
+    assert side.send() == ([[Repair([register.packed], [])]] if is_corrected else [])
+
+
+@pytest.mark.parametrize("request_", [Buckets(0, b""), _listing([])], ids=["buckets", "hashes"])
+@pytest.mark.parametrize(("round_trip", "seconds"), [(0.3, 0.3), (60.0, Config.lan().probe_timeout)])
+def test_reply_is_in_flight_for_one_round_trip_to_its_receiver(request_, round_trip, seconds):
+    side = Side(1, [a_node(1)])
+    side.round_trip = round_trip
+    side.receive(a_peer(2), [request_])
+    side.send()
+    assert side.reconciler.has_reply_in_flight(a_peer(2), 0.99 * seconds)
+    assert not side.reconciler.has_reply_in_flight(a_peer(2), seconds)
+    assert not side.reconciler.has_reply_in_flight(a_peer(3), 0.0)
