@@ -23,6 +23,7 @@ from sims.schedules.schedule import Schedule
 from sims.schedules.steps import (
     HOST_ACTIONS,
     MAX_HOSTED,
+    MAX_PADDING,
     Ask,
     Attack,
     Calm,
@@ -86,10 +87,17 @@ DEPLOYING_FRACTION = 0.15
 """Fraction of small schedules with a rolling deployment, and replies so short that downloads are long."""
 HOSTING_FRACTION = 0.3
 """Fraction of small schedules in which nodes host several members."""
+FEW_HOSTED = 5
+"""The members that such a node hosts."""
 FLOODING_FRACTION = 0.3
 """Fraction of those with a flood of joins and leaves."""
 SLOW_LINK_FRACTION = 0.15
 """Fraction of small schedules that begin with a steady stream, or with a start on a thin link."""
+LARGE_REPAIR_FRACTION = 0.12
+"""Fraction of small schedules that end with hundreds of members that differ between two sides."""
+STEADY = Line(latency=Constant(0.0005))
+STEADY_LINES = (STEADY, STEADY, *(STEADY.but(bandwidth=12.5e6, queue=queue) for queue in (8_000, 16_000)))
+"""Links without jitter, on which a burst is read in one turn. A short queue drops the end of each burst."""
 ASK_TIMEOUTS = (0.003, 0.05, 0.25, 2.0, 8.0)
 
 Steps = tuple[Step, ...]
@@ -225,7 +233,9 @@ class StepGenerator:
     def hosting(self) -> Steps:
         """Join a few members on one node and change some of them. Its lease may expire at any point."""
         rng = self.rng
-        join = Host("join", self.slot, self.group, 5, rng.choice((0.0, 0.02)), rng.random() < self.shared)
+        join = Host(
+            "join", self.slot, self.group, FEW_HOSTED, rng.choice((0.0, 0.02)), rng.random() < self.shared
+        )
         changes = [replace(join, what=what, count=rng.randint(1, join.count)) for what in HOST_ACTIONS]
         return (join, *rng.choices([*changes, Expire(join.place)], k=rng.randint(0, 4)))
 
@@ -260,6 +270,18 @@ class StepGenerator:
         state = Host("join", 0, self.group, rng.choice((60, 150, MAX_HOSTED)), size=450)
         link = (Condition("ingress", slot, line), Condition("egress", slot, line))
         return (state, Wait(1.0), *link, self._fault("start", slot), Wait(rng.choice((3.0, 30.0))), Calm())
+
+    def large_difference(self) -> Steps:
+        """Change hundreds of members on both sides of a partition, which is left for the end to heal."""
+        rng, size = self.rng, self.rng.choice((0, 200, MAX_PADDING, MAX_PADDING))
+        writers = rng.sample(range(self.nodes), min(self.nodes, rng.randint(2, 4)))
+        joins = [Host("join", slot, self.group, MAX_HOSTED, size=size) for slot in writers]
+        changes = [replace(join, what=rng.choice(("update", "update", "update", "leave"))) for join in joins]
+        partition = Partition((tuple(sorted(writers[::2])),))
+        # The rumours run out meanwhile, unless the sides have declared each other dead.
+        cut = (partition, *changes, Wait(rng.choice((0.5, 2.0, 8.0))))
+        restart = (self._fault("crash", writers[0]), self._fault("start", writers[0]))
+        return (*joins, Wait(2.0), *cut, *(restart if rng.random() < 0.25 else ()))
 
     def ask(self) -> Ask:
         """Make one call, a burst or a series. A few bursts exceed the limit on open requests to one node."""
@@ -415,9 +437,33 @@ def draw(seed: int, large_share: float = LARGE_SHARE) -> Schedule:
         threads=rng.random() < 0.5,
         connections=rng.random() < 0.7,
     )
-    for add_steps in (_add_busy_processes, _add_asks, _add_deployment, _add_hosted_members, _add_slow_links):
+    for add_steps in (
+        _add_busy_processes,
+        _add_asks,
+        _add_deployment,
+        _add_hosted_members,
+        _add_slow_links,
+        _add_large_repair,
+    ):
         schedule = add_steps(schedule, generator)
     return schedule
+
+
+def _add_large_repair(schedule: Schedule, generator: StepGenerator) -> Schedule:
+    """End with a large difference on steady links. It is drawn last, so the other schedules are unchanged."""
+    rng = generator.rng
+    if schedule.nodes > MAX_NODES or rng.random() >= LARGE_REPAIR_FRACTION:
+        return schedule
+    if any(isinstance(step, Host) and step.count > FEW_HOSTED for step in schedule.steps):
+        return schedule  # a node could end up with more than `MAX_HOSTED` allows for
+    # With shorter replies, these hundreds of members behave like thousands.
+    repair_datagrams = min(schedule.config.repair_datagrams, rng.choice((4, CONFIG.repair_datagrams)))
+    return replace(
+        schedule,
+        steps=(*schedule.steps, *generator.large_difference()),
+        config=schedule.config.but(repair_datagrams=repair_datagrams),
+        calm_line=rng.choice(STEADY_LINES),
+    )
 
 
 def _add_slow_links(schedule: Schedule, generator: StepGenerator) -> Schedule:

@@ -9,11 +9,12 @@ from functools import partial
 from gossipgroups.config import Config
 from gossipgroups.errors import InvalidValue
 from gossipgroups.protocol.ids import check_name
+from gossipgroups.testing.medium import Line
 from sims.engine import Watcher
 from sims.engine.simulation import JOIN_TIMEOUT
 from sims.schedules.fleet import FleetWorld
 from sims.schedules.steps import Step
-from sims.schedules.world import CONFIG, World
+from sims.schedules.world import CALM, CONFIG, World
 
 MAX_SLOTS = 1024
 MIN_FORGET_AFTER = 10.0
@@ -58,6 +59,8 @@ class Schedule:
     """Seconds by which a fleet's name server may be out of date."""
     join_timeout: float = JOIN_TIMEOUT
     """Seconds after which a process opens without the whole state."""
+    calm_line: Line = CALM
+    """The conditions of all links once the faults have ended. The cluster must become quiescent on them."""
 
     @property
     def node_config(self) -> Config:
@@ -130,6 +133,7 @@ def begin(schedule: Schedule, watchers: Sequence[Watcher] = (), *, checked: bool
         checked=checked,
     )
     world.simulation.join_timeout = schedule.join_timeout
+    world.calm_line = schedule.calm_line
     for slot in range(schedule.up):
         world.start(slot)
     world.simulation.advance(schedule.head_start)

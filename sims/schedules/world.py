@@ -96,6 +96,8 @@ class World:
         """The partitions that have occurred, each formatted as a list of its sides."""
         self.clones: dict[NodeId, Process] = {}
         """The running clones, by the id that they share with the original node."""
+        self.calm_line = CALM
+        """The conditions of all links after `calm`."""
         self.calms = 0
         """The number of calls to `calm`."""
         self.first_joins: dict[Process, Command] = {}
@@ -352,7 +354,7 @@ class World:
         self.clones.clear()
         self.mend()
         self.simulation.medium.clear()
-        self.simulation.medium.line = CALM
+        self.simulation.medium.line = self.calm_line
         for process in self.running.values():
             process.buffer_bytes = BUFFER_BYTES
             if process.share < 1.0:
