@@ -33,6 +33,7 @@ SCRIPTS = {
         "sims.replay": Script("trace and check a schedule file", 3),
         "sims.jobs": Script("search for bugs in jobs", 60),
         "sims.scorecard": Script("compare with earlier releases", 3 * MINUTE, 20, "--max-nodes 6"),
+        "sims.repair": Script("time and bytes of large repairs", 60),
         "sims.endurance": Script("days under one fault", 10 * MINUTE, 20, "--hours 2"),
         "sims.leases": Script("whether majority leases hold", 30),
         "sims.soak virtual": Script(
