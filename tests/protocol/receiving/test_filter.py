@@ -18,6 +18,7 @@ from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.receiving.filter import (
     COOKIE_RATE,
     FOR_ANOTHER,
+    MAX_ALIAS_REPLIES,
     MAX_UNKNOWN_SENDERS,
     UNPROVED,
     DatagramFilter,
@@ -747,6 +748,66 @@ def test_clone_traffic_is_rejected_and_counted() -> None:
     wire.run(10)
     assert not any(peer.state.live.suspects or peer.stats.refutations for peer in wire.nodes)
     assert node.stats.refused == {"elsewhere": 1}
+
+
+# Replies from a seed's alias.
+
+
+class AliasRig:
+    """A worker that has joined, and keeps pinging an alias of its seed. The test supplies the replies."""
+
+    ALIAS = an_address(50)
+
+    def __init__(self):
+        self.wire = Wire(2)
+        self.seed, self.worker = self.wire.nodes
+        self.wire.run(1)
+        self.worker.seek((self.ALIAS,), self.wire.now)
+        self.wire.turn(self.worker)
+
+    def next_reply(self, *, ahead):
+        """Return a reply to the next ping, with a sequence number that is so far ahead of the seed's."""
+        wire = self.wire
+
+        def pings():
+            return [datagram for _, _, datagram, target in wire.sent if target == self.ALIAS]
+
+        assert wire.run_until(pings, within=60)
+        ping = next(section for section in opened(pings()[-1]).sections if isinstance(section, Ping))
+        wire.sent.clear()
+        header = Header(self.seed.node_id, self.worker.node_id, self.seed._outbox._number + ahead)
+        return sealed_as(header, Cookie(ping.number, bytes(8)))
+
+    def receive(self, datagram, source=ALIAS):
+        return self.worker.receive(datagram, source, self.wire.now)
+
+
+@pytest.mark.parametrize("ahead", [1, WINDOW - 1, WINDOW, 10**6])
+@pytest.mark.parametrize("source", [AliasRig.ALIAS, an_address(0)], ids=["alias", "advertised"])
+def test_reply_from_an_alias_is_accepted_once_however_busy_the_seed_is(source, ahead):
+    rig = AliasRig()
+    reply = rig.next_reply(ahead=ahead)
+    assert rig.receive(reply, source) is None
+    assert rig.receive(reply, source) == "replayed"
+    assert rig.receive(reply, an_address(0)) == "replayed"
+
+
+@pytest.mark.parametrize("step", [WINDOW // 2, 10**6])
+def test_clone_behind_an_alias_does_not_cut_off_its_original(step):
+    """A clone's numbers can leave the original's behind at once, or in steps that each fit the window."""
+    rig = AliasRig()
+    for steps in range(1, 6):
+        rig.receive(rig.next_reply(ahead=steps * step))
+    rig.wire.run(5)
+    assert rig.worker.stats.refused["replayed"] == 0
+    assert rig.wire.agree()
+
+
+def test_only_the_latest_replies_from_aliases_are_remembered():
+    rig, alias = Rig(), an_address(50)
+    for number in range(1, MAX_ALIAS_REPLIES + 2):
+        rig.filter.record_alias_reply(Message(an_id(1), ME, number, []), alias)
+    assert [rig.deliver(1, number=number, source=alias) for number in (1, 2)] == ["elsewhere", "replayed"]
 
 
 # Flood protection.
