@@ -84,3 +84,21 @@ async def test_node_that_advertises_a_wrong_address_joins_no_group(autojump_cloc
         await trio.sleep(10)
         assert events == []
         assert drops(hosts) > 0
+
+
+@pytest.mark.parametrize("keys", [None, KEYS], ids=["plain", "encrypted"])
+@pytest.mark.parametrize("workers", [1, 3])
+async def test_seed_behind_a_published_port_learns_that_it_lacks_advertise(workers, keys, autojump_clock):
+    """Until it does, it keeps evicting the workers, and its log blames their links."""
+    names = [f"worker-{number}" for number in range(workers)]
+    async with open_coordinators(1, ("seed", "gateway", *names)) as hosts:
+        seed = await hosts.start("seed", seeds=["seed"], keys=keys)
+        await seed.join_group("g", create=True)
+        hosts.network.translate("seed", "gateway", {7946: 7946})
+        async with seed.events() as events:
+            for name in names:
+                hosts.launch(name, seeds=["gateway"], keys=keys, start_alone=True)
+            with trio.fail_after(15):
+                async for event in events:
+                    if isinstance(event, gg.AddressUnreachable):
+                        break

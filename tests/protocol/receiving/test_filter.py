@@ -353,6 +353,32 @@ def test_seed_may_offer_a_repair_at_its_alias_just_after_the_start() -> None:
     assert rig.deliver(1, offer, source=alias, now=60.0) == "elsewhere"
 
 
+@pytest.mark.parametrize(
+    ("status", "reason"),
+    [(Status.ALIVE, None), (Status.LEFT, None), (Status.SUSPECT, "elsewhere"), (Status.DEAD, "elsewhere")],
+)
+@pytest.mark.parametrize("requests_state", [True, False], ids=["request", "repair"])
+def test_second_path_of_a_start_is_closed_to_a_suspected_or_dead_sender(requests_state, status, reason):
+    """A node that stops during its start still greets its seeds, to tell them that it has left."""
+    rig, proxy = Rig(), an_address(50)
+    proof = Proof(rig.filter._cookies.make(Peer(an_id(1), proxy), 0.0))
+    buckets = Buckets(*[0] * len(Buckets._fields))
+    assert rig.deliver(1, proof, buckets, source=proxy) is None
+    rig.replica.merge(a_node(1, 0, status))
+    sections = (proof, buckets) if requests_state else (buckets,)
+    assert rig.deliver(1, *sections, source=proxy, now=1.0) == reason
+    assert rig.challenged() == ([a_peer(1)] if reason else [])
+
+
+def test_starting_node_accepts_a_suspected_seed_at_its_alias():
+    """The suspicion may be part of the state that the seed is sending."""
+    rig, alias = Rig(), an_address(50)
+    rig.meets_seed, rig.awaited, rig.ping_target = True, {7}, alias
+    rig.replica.merge(a_node(1, 0, Status.SUSPECT))
+    assert rig.deliver(1, Ack(7, 0), source=alias) is None
+    assert rig.deliver(1, source=alias) is None
+
+
 def test_greeting_that_gossip_has_overtaken_is_challenged_but_not_taken_for_a_clone() -> None:
     rig, proxy = Rig(), an_address(50)
     proof = Proof(rig.filter._cookies.make(Peer(an_id(1), proxy), 0.0))
