@@ -44,6 +44,21 @@ def test_loopback_is_kept_until_remote_peer_appears(monkeypatch: pytest.MonkeyPa
     assert host.check() == "10.0.0.9"
 
 
+def test_hurry_lifts_the_rate_limit_for_one_check(monkeypatch):
+    host = Host(monkeypatch, "127.0.0.1")
+    host.routes = {"default": "10.0.0.9"}
+
+    def check(*others):
+        return host.address.check(others, is_unreachable=False, now=0.0)
+
+    assert check(LOOPBACK) is None
+    assert check(*PEERS) is None
+    host.address.hurry()
+    assert check(*PEERS) == Address("10.0.0.9", PORT)
+    host.routes = {"default": "10.0.0.8"}
+    assert check(*PEERS) is None
+
+
 def test_loopback_is_given_up_for_a_remote_peer_that_cannot_send_to_it(monkeypatch):
     host = Host(monkeypatch, "127.0.0.1")
     host.routes = {"default": "10.0.0.9"}

@@ -95,6 +95,9 @@ class AddressFinder(Protocol):
     def on_datagram(self, source: Address) -> None:
         """Record the source of a received datagram."""
 
+    def hurry(self) -> None:
+        """Exempt the next `check` from any rate limit."""
+
     def check(self, others: Iterable[Address], *, is_unreachable: bool, now: float) -> Address | None:
         """Return a new address to advertise, or `None` to keep the current one.
 
@@ -117,7 +120,10 @@ class OwnAddress:
         if not is_loopback(source.host):
             self._last_remote = source
             if is_loopback(self.advertised.host):  # a remote peer appeared, and cannot use loopback
-                self._check_at = 0.0
+                self.hurry()
+
+    def hurry(self) -> None:  # noqa: D102
+        self._check_at = 0.0
 
     def check(  # noqa: D102
         self, others: Iterable[Address], *, is_unreachable: bool, now: float
