@@ -141,6 +141,16 @@ class NodeDriver:
             self._node.seek(addresses, trio.current_time())
             self._turns.run_guarded()
 
+    def finish_startup(self) -> None:
+        """End the node's start, and give up a loopback address if a known peer could not use it.
+
+        Programs publish the address that they read after the start, so this cannot wait for a periodic check.
+        """
+        self._node.finish_startup()
+        if self._address_finder is not None and is_loopback(self._node.state.own.address.host):
+            self._address_finder.hurry()
+            self._turns.run_guarded()
+
     def use_keys(self, keys: KeyRing, *, waits_for_peers: bool = True) -> KeyRing | None:
         """Replace the node's key ring, and return it with the key that is in use first."""
         self._node.use_keys(keys, trio.current_time(), waits_for_peers=waits_for_peers)

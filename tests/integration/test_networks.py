@@ -299,6 +299,41 @@ def test_crash_of_remote_process_with_many_coordinators_is_detected(lab: Lab) ->
     wait_until(lambda: len(watcher.events("NodeFailed")) == count, watcher)
 
 
+FIRST_ADDRESS = """
+import sys
+import gossipgroups as gg
+from gossipgroups.transport.udp import advertise
+
+advertise.CHECK_INTERVAL = 3600  # so that no periodic check falls within the start, even on a busy machine
+loopback, wildcard, seed_host = sys.argv[1:]
+url = f"gossip://{loopback}/first?join_timeout=60&bind={wildcard}"
+with gg.get_coordinator(f"{url}:7946&advertise={seed_host}:7946", "seed") as seed:
+    with gg.get_coordinator(f"{url}:0", "worker") as worker:
+        print(worker.node.address.host)
+        assert worker.join_group("g", create=True).get()
+        assert seed.get_members("g").get() == {"worker"}
+"""
+
+
+@pytest.mark.parametrize(
+    ("loopback", "wildcard", "seed_host"),
+    [
+        ("127.0.0.1", "0.0.0.0", "10.0.0.1"),
+        ("[::1]", "[::]", "[fd00::1]"),
+        ("127.0.0.1", "0.0.0.0", "127.0.0.1"),
+    ],
+)
+def test_start_through_loopback_returns_with_an_address_that_its_peers_can_use(
+    lab, loopback, wildcard, seed_host
+):
+    """Programs publish that host for their own servers. With only local peers, it stays on loopback."""
+    (host,) = lab.hosts(1, "10.0.0.{}/24", "fd00::{}/64")
+    command = [*host.within, sys.executable, "-c", FIRST_ADDRESS, loopback, wildcard, seed_host]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
+    assert done.stdout.strip() == seed_host.strip("[]")
+
+
 def test_unnamed_cluster_logs_a_warning(lab: Lab) -> None:
     (host,) = lab.hosts(1, "10.0.0.{}/24")
     named = lab.start(host, "--bind", "10.0.0.1:0", "--alone", "--cluster", "blue")
