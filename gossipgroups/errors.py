@@ -26,6 +26,7 @@ MAX_REPR_LENGTH = 200
 """Maximum length of a value that is quoted in a message."""
 MAX_SCANNED = 65_536
 """Longer texts are cut off before they are searched for a password."""
+DOWNLOAD_ADVICE = "check that the seed still runs, and that its large datagrams reach this node's address"
 _SHOWN_PACKAGES = {"datetime", "decimal", "fractions", "gossipgroups", "ipaddress", "pathlib", "uuid"}
 """Packages whose objects a message may quote. The `repr` of any other object could hold a password."""
 
@@ -223,7 +224,10 @@ class WatchCallbackNotFound(GossipError):
 
 
 class SeedsUnreachable(GossipError):
-    """No seed responded in time with a known key or, if `received` is not 0, only part of its state did."""
+    """No seed responded in time with a known key or, if `received` is not 0, only part of its state did.
+
+    `key_id` is the key with which a node answered, if this one lacks it, and otherwise `None`.
+    """
 
     def __init__(
         self,
@@ -234,26 +238,52 @@ class SeedsUnreachable(GossipError):
         received: int = 0,
         hint: str = "",
         key: str = "",
+        has_replied: bool = False,
     ) -> None:
-        advice = (
-            hint or "raise join_timeout, or check the seed's load, and that its large datagrams are not lost"
-        )
-        super().__init__(
-            f"cannot fetch the cluster's whole state from {', '.join(seeds)} within {seconds:g} s: got "
-            f"{received:,} record(s); {advice}"
-            if received
-            else f"cannot join through {', '.join(seeds)}: a node answers with key {key}, which this one "
-            "lacks; give it the cluster's current keys"
-            if key
-            else f"no answer within {seconds:g} s from any seed ({', '.join(seeds)}){hint}; check that a "
-            "seed is running with the same cluster name and keys and that UDP is not blocked, or set "
-            "start_alone to start anyway"
-            + (f"; bound to {bound}, which reaches only this machine; use bind='0.0.0.0:0'" if bound else "")
-        )
         self.seeds = seeds
         self.seconds = seconds
         self.received = received
+        self.key_id = key or None
+        self._bound = bound
         self._hint = hint
+        self._has_replied = has_replied
+        super().__init__(
+            describe_unreachable(
+                self,
+                silence=f"no answer within {seconds:g} s from any seed ({', '.join(seeds)})",
+                advice="check that a seed is running with the same cluster name and keys and that UDP is not "
+                "blocked, or set start_alone to start anyway",
+            )
+        )
+
+
+def describe_unreachable(error: SeedsUnreachable, *, silence: str, advice: str) -> str:
+    """Return a message with the most specific known cause of a failed start.
+
+    The library, the command and the tooz driver each supply their own words for silent seeds. Their `advice`
+    is used for no other cause, because starting alone beside a seed that replies would form a second cluster.
+    """
+    seeds = ", ".join(error.seeds)
+    if error.received:
+        usual = "raise join_timeout, or check the seed's load, and that its large datagrams are not lost"
+        return (
+            f"cannot fetch the cluster's whole state from {seeds} within {error.seconds:g} s: got "
+            f"{error.received:,} record(s); {error._hint or usual}"
+        )
+    if error.key_id is not None:
+        return (
+            f"cannot join through {seeds}: a node answers with key {error.key_id}, which this one lacks; "
+            "give it the cluster's current keys"
+        )
+    if error._has_replied:
+        return (
+            f"cannot fetch the cluster's state from {seeds} within {error.seconds:g} s: a seed replied, but "
+            f"then gave no answer to the request for it; {DOWNLOAD_ADVICE}"
+        )
+    message = f"{silence}{error._hint}; {advice}"
+    if error._bound:
+        message += f"; bound to {error._bound}, which reaches only this machine; use bind='0.0.0.0:0'"
+    return message
 
 
 class LimitExceeded(GossipError):

@@ -13,10 +13,12 @@ from typing import NoReturn
 
 import click
 
-from gossipgroups.errors import GossipError, SeedsUnreachable, first_exception
+from gossipgroups.errors import GossipError, SeedsUnreachable, describe_unreachable, first_exception
 
 INTERRUPTED = 130
 """Exit status after Ctrl-C: 128 + SIGINT, as in shells."""
+FLAGS = {"join_timeout": "--join-timeout", "bind='0.0.0.0:0'": "--bind 0.0.0.0:0"}
+"""The flag for each Python argument that the advice about a failed start names."""
 
 
 def run_async(main: Callable[[], Awaitable[int]]) -> NoReturn:
@@ -59,13 +61,15 @@ def usage_errors() -> Iterator[None]:
 def explain(error: BaseException) -> str:
     """Return an error as one line for the user."""
     if isinstance(error, SeedsUnreachable):
-        if error.received:
-            return str(error).replace("join_timeout", "--join-timeout")
-        return (
-            f"no seed replied within {error.seconds:g} s (tried {', '.join(error.seeds)}); seeds reply "
-            "only if --cluster and --keys match theirs. Run 'gossipgroups check' with the same options to "
-            "diagnose, or 'gossipgroups node --alone' to start a new cluster"
+        message = describe_unreachable(
+            error,
+            silence=f"no seed replied within {error.seconds:g} s (tried {', '.join(error.seeds)})",
+            advice="seeds reply only if --cluster and --keys match theirs. Run 'gossipgroups check' with the "
+            "same options to diagnose, or 'gossipgroups node --alone' to start a new cluster",
         )
+        for argument, flag in FLAGS.items():
+            message = message.replace(argument, flag)
+        return message
     if isinstance(error, OSError) and error.strerror:
         return error.strerror if error.filename is None else f"{error.filename}: {error.strerror}"
     return str(error)

@@ -22,6 +22,7 @@ from gossipgroups.errors import (
     MemberAlreadyJoined,
     MemberNotJoined,
     SeedsUnreachable,
+    describe_unreachable,
 )
 from gossipgroups.logs import logger
 from gossipgroups.protocol.groups.rules import Settle
@@ -49,11 +50,12 @@ ERRORS: dict[type[BaseException], Callable[[Any], tooz.ToozError]] = {
     MemberAlreadyJoined: lambda error: coordination.MemberAlreadyExist(*_member(error)),
     MemberNotJoined: lambda error: coordination.MemberNotJoined(*_member(error)),
     SeedsUnreachable: lambda error: coordination.ToozConnectionError(
-        str(error)
-        if error.received
-        else f"no answer within {error.seconds:g} s from any of {', '.join(error.seeds)}{error._hint}; check "
-        "that a seed (gossipgroups node) is running with the same cluster name and keys and that UDP is not "
-        "blocked, or set start_alone to start anyway"
+        describe_unreachable(
+            error,
+            silence=f"no answer within {error.seconds:g} s from any of {', '.join(error.seeds)}",
+            advice="check that a seed (gossipgroups node) is running with the same cluster name and keys and "
+            "that UDP is not blocked, or set start_alone to start anyway",
+        )
     ),
     TimeoutError: lambda _: coordination.OperationTimedOut("timed out; the operation is still in progress"),
     OSError: lambda error: coordination.ToozConnectionError(str(error)),

@@ -67,9 +67,10 @@ def on_join() -> None:
         (WatchCallbackNotFound("g", 7), {"callback": 7}, ["callback 7"]),
         (
             SeedsUnreachable(("a:1", "b:2"), 2.5),
-            {"seeds": ("a:1", "b:2"), "seconds": 2.5},
+            {"seeds": ("a:1", "b:2"), "seconds": 2.5, "key_id": None},
             ["a:1, b:2", "2.5 s", "start_alone"],
         ),
+        (SeedsUnreachable(("a:1",), 2.5, key="9c41"), {"key_id": "9c41"}, ["key 9c41", "current keys"]),
         (
             SeedsUnreachable(("a:1",), 2.5, "127.0.0.1:5"),
             {"seeds": ("a:1",), "seconds": 2.5},
