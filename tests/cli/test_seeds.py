@@ -12,6 +12,7 @@ from gossipgroups.cli.query.remote import observe
 from gossipgroups.discovery.seeds import SYSTEM
 from gossipgroups.discovery.url import parse_url
 from gossipgroups.transport.udp.kernel import KernelDatagrams
+from tests.support.nodes import a_peer
 from tests.support.waiting import free_port
 
 
@@ -22,6 +23,15 @@ async def test_observer_does_not_spin_on_closed_port(monkeypatch):
     with pytest.raises(SeedsUnreachable):
         await observe(Connection.from_url(parse_url(f"gossip://127.0.0.1:{free_port()}?join_timeout=0.3")))
     assert len(reads) < 10
+
+
+async def test_observer_does_not_call_a_seed_silent_that_has_sent_its_cookie(monkeypatch):
+    async def receive_only_a_cookie(observer, seeds, endpoint):
+        observer.node = a_peer(1)
+
+    monkeypatch.setattr("gossipgroups.cli.query.remote._query", receive_only_a_cookie)
+    with pytest.raises(SeedsUnreachable, match="a seed replied"):
+        await observe(Connection.from_url(parse_url("gossip://127.0.0.1")))
 
 
 async def test_observer_retries_missing_and_stale_answers(monkeypatch):
