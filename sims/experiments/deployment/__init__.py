@@ -6,7 +6,10 @@ from collections.abc import Sequence
 from dataclasses import asdict
 from typing import TYPE_CHECKING
 
+import click
+
 from gossipgroups.simulator.tables import Table, shown
+from sims.experiments import runs
 from sims.experiments.deployment.cluster import COST, DNS_LAG, SEEDS, STALL, STALL_INTERVAL, Case, Deployment
 from sims.experiments.experiment import Experiment, Row, Scale
 from sims.measures.quantile import quantile
@@ -27,12 +30,37 @@ FAULT_COLUMNS = ("kills", "lost_machines", "replaced_seeds")
 
 
 def cases(scale: Scale) -> list[Case]:
-    """Return the repeated case with faults, and one without for each other size and rate."""
+    """Return the cases that the options select, once for each of `--runs`."""
+    return runs.repeated(_conditions(scale), scale)
+
+
+def _conditions(scale: Scale) -> list[Case]:
+    """By default, return the repeated case with faults, and one without for each other size and rate."""
+    nodes, seconds = scale.options.get("nodes"), scale.options.get("seconds")
+    if nodes or seconds:
+        usual_nodes, _, usual_seconds = QUICK_RUN if scale.quick else FAULTY_RUN
+        return [faulty_case(nodes or usual_nodes, seconds or usual_seconds, scale.seed)]
     if scale.quick:
         return [Case(*QUICK_RUN, LOSS, STALLING, scale.seed)]
     seeds = range(scale.seed, scale.seed + REPETITIONS)
-    faulty = [Case(*FAULTY_RUN, LOSS, STALLING, seed, KILLS, LOST_MACHINES, SEEDS) for seed in seeds]
+    nodes, _, seconds = FAULTY_RUN
+    faulty = [faulty_case(nodes, seconds, seed) for seed in seeds]
     return faulty + [Case(*run, LOSS, STALLING, scale.seed) for run in RUNS]
+
+
+def faulty_case(nodes: int, seconds: float, seed: int) -> Case:
+    """Return a case with as many faults per second as `FAULTY_RUN`. Each seed is replaced at most once."""
+    _, rate, usual_seconds = FAULTY_RUN
+    kills, lost_machines, replaced_seeds = (
+        round(count * seconds / usual_seconds) for count in (KILLS, LOST_MACHINES, SEEDS)
+    )
+    ending = round(rate * seconds) + kills + lost_machines
+    if nodes <= SEEDS + ending:
+        raise click.UsageError(
+            f"cannot run {nodes} nodes for {seconds:g} s, in which {ending} of them end; raise --nodes above "
+            f"{SEEDS + ending}, or lower --seconds"
+        )
+    return Case(nodes, rate, seconds, LOSS, STALLING, seed, kills, lost_machines, min(replaced_seeds, SEEDS))
 
 
 def run(case: Case) -> list[Row]:
@@ -127,4 +155,15 @@ EXPERIMENT = Experiment(
     f"{STALLING:.0%} of the nodes stall for {STALL:g} s about every {STALL_INTERVAL:g} s. A turn costs "
     f"{COST.turn * 1000:g} ms of CPU time, plus the measured costs of its datagrams, merges and snapshot. "
     f"In a run that replaces seeds, every node learns their new addresses within {DNS_LAG:g} s.",
+    own_options=(
+        click.Option(
+            ["--nodes"], type=click.IntRange(1), help="Run only the case with faults, at this size."
+        ),
+        click.Option(
+            ["--seconds"],
+            type=click.FloatRange(0.1, 3600),
+            help="Run only the case with faults, for this long, with as many faults per second.",
+        ),
+        runs.RUNS,
+    ),
 )

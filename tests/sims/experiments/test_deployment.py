@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import pytest
+from click.testing import CliRunner
 
 from sims.experiments.ablation.deployments import SHORT_REPLIES, SLOW_MERGES
 from sims.experiments.deployment import EXPERIMENT, cases, run
 from sims.experiments.deployment.cluster import Case, Deployment
-from sims.experiments.experiment import Scale
+from sims.experiments.experiment import ROWS, Scale, read_rows
 from sims.measures.quantile import quantile
 from tests.sims.experiments.plots import checked_plot
 
@@ -23,6 +24,32 @@ def test_quick_form_meets_the_goal(tmp_path):
     assert EXPERIMENT.tables([row])[0].rows[0][:2] == (case.nodes, case.rate)
     checked_plot(EXPERIMENT, [row])
     EXPERIMENT.save_plot([row], tmp_path / "plot.svg")
+
+
+@pytest.mark.parametrize(
+    ("options", "expected"),
+    [
+        ({"nodes": 500}, (500, 6.0, 5, 3, 3)),
+        ({"nodes": 500, "seconds": 2.0}, (500, 2.0, 2, 1, 1)),
+        ({"seconds": 12.0}, (2000, 12.0, 10, 6, 3)),
+    ],
+)
+def test_options_scale_the_case_with_faults(options, expected):
+    (case,) = cases(Scale(quick=False, seed=0, options=options))
+    assert (case.nodes, case.seconds, case.kills, case.lost_machines, case.replaced_seeds) == expected
+
+
+def test_command_repeats_the_smallest_case_and_refuses_one_without_an_observer(tmp_path):
+    def invoke(nodes):
+        options = ["--nodes", nodes, "--seconds", "0.1", "--runs", "2", "--jobs", "1", "--out", str(tmp_path)]
+        return CliRunner().invoke(EXPERIMENT.command(), options)
+
+    assert "raise --nodes above 5" in invoke("5").output
+    assert invoke("6").exit_code == 0
+    assert [(row["nodes"], row["seed"]) for row in read_rows(tmp_path / "deployment" / ROWS)] == [
+        (6, 0),
+        (6, 1000),
+    ]
 
 
 def test_callbacks_keep_up_with_overlapping_downloads():
