@@ -218,6 +218,14 @@ def test_restarted_timeout_updates_cached_deadline() -> None:
     assert suspicions.expired(8, 6, True, due + CONFIG.silent_timeout) == [an_id(0)]
 
 
+@pytest.mark.parametrize(("live", "healthy"), [(100, 6), (8, 1)])
+def test_cached_deadline_follows_the_node_counts(live: int, healthy: int) -> None:
+    suspicions = Suspicions(CONFIG)
+    suspicions.begin(an_id(0), 0, START)
+    before = suspicions.deadline(8, 6)
+    assert suspicions.deadline(live, healthy) == suspicions[an_id(0)].deadline(live, healthy) != before
+
+
 accusers = st.lists(st.tuples(st.integers(0, 5), st.sampled_from([SILENT, REFUSED])), max_size=20)
 configs = st.sampled_from(
     [Config.lan(), Config.local(), Config.wan(), NO_SILENT_TIMEOUT, NO_SILENT_TIMEOUT.but(refused_timeout=60)]
