@@ -1,0 +1,79 @@
+"""Slow and busy suspects in clusters that are mixed with real nodes of 0.9.0, in virtual time."""
+
+# until 0.9.0
+
+from functools import partial
+
+import pytest
+
+from sims.engine import address_of
+from tests.protocol.swim.test_slow_suspects import LOSS_LIMIT, SETTLED_LAN, Cluster
+from tests.support.released_nodes import start_released
+
+pytestmark = [pytest.mark.long, pytest.mark.usefixtures("untraced_test")]
+
+RELEASE_0_9 = "8b341762"
+NODES = 6
+MEMBER = NODES - 1
+SEEDS = range(3)
+
+
+def start_mixed(simulation, nodes, old):
+    """Start a cluster in which the nodes with the indices in `old` run 0.9.0."""
+    start_old = partial(start_released, simulation, RELEASE_0_9)
+    return [
+        (start_old if index in old else simulation.start)(address_of(index), seeds=[address_of(0)][:index])
+        for index in range(nodes)
+    ]
+
+
+def mixed(seed, old, config=SETTLED_LAN):
+    # Without keys, a node checks only the peers that it has probed, which takes a period for each.
+    return Cluster(NODES, seed, config, age=NODES + 2, start=partial(start_mixed, old=old))
+
+
+@pytest.mark.parametrize("old", [{0}, {0, 1, 2}, {MEMBER}], ids=["one peer", "most peers", "the member"])
+def test_member_behind_a_queue_stays(old):
+    for seed in SEEDS:
+        cluster = mixed(seed, old)
+        cluster.fill_queue(2, 8)
+        assert cluster.seen.was_suspected
+        assert not cluster.seen.evictions
+
+
+def test_old_member_behind_a_queue_is_not_busy_and_its_loss_is_found():
+    cluster = mixed(0, {MEMBER}, SETTLED_LAN.but(busy_timeout=600))
+    cluster.fill_queue(2, 8)
+    assert not cluster.seen.was_busy
+    assert cluster.lose_machine() < LOSS_LIMIT
+
+
+@pytest.mark.parametrize("old", [{0}, {0, 1, 2, 3}], ids=["one peer", "all but one peer"])
+def test_busy_process_stays(old):
+    """A long grace period leaves 30 s between checks, so each node depends on the first report."""
+    for seed in SEEDS:
+        cluster = mixed(seed, old, SETTLED_LAN.but(busy_timeout=600))
+        cluster.simulation.pause(cluster.member, busy=True)
+        cluster.advance(15)
+        assert not cluster.seen.evictions
+        assert all(cluster.member.node.node_id in other.node.state.live.busy for other in cluster.others)
+
+
+@pytest.mark.parametrize("old", [set(), {0, 1}], ids=["no old node", "two old peers"])
+def test_process_that_becomes_busy_just_after_a_queue_stays(old):
+    """Its suspicion starts slow, so its first busy report must not be taken for a copy."""
+    for seed in SEEDS:
+        cluster = mixed(seed, old, SETTLED_LAN.but(busy_timeout=600))
+        simulation, member = cluster.simulation, cluster.member
+        simulation.tcp.blocked.add(cluster.others[-1].host)  # so that this node cannot check for itself
+        cluster.fill_queue(1, 4)
+        del simulation.medium.egress[member.host]
+        cluster.advance(1.2)
+        simulation.pause(member, busy=True)
+        cluster.advance(15)
+        assert not cluster.seen.evictions
+
+
+def test_lost_machine_is_found_promptly():
+    times = sorted(mixed(seed, {0, 1, 2}).lose_machine() for seed in SEEDS)
+    assert times[1] < 3
