@@ -29,6 +29,8 @@ MERGES = 10
 """Merges per run, because only some of them deliver the member by repair."""
 DISTANT_ROUND_TRIP = 0.3
 HEALING_MARGIN = 0.15
+QUEUE_DELAY, QUEUE_GROWTH, QUEUE_SECONDS = 2.0, 0.5, 30
+"""A queue's longest delay, its growth per second, and how long it lasts."""
 TURN_WINDOW = 0.2
 """Seconds after a change in which turns are counted. An idle node takes about 0.6 turns in that time."""
 
@@ -68,6 +70,17 @@ def heal_before_expiry(nodes: int, seed: int) -> float:
     simulation.advance(rehearsal.now - HEALING_MARGIN - simulation.now)
     simulation.medium.cuts.clear()
     simulation.advance(2.0)
+    return len(accused.dead)
+
+
+def fill_uplink_queue(nodes: int, seed: int) -> float:
+    """Return the false deaths while a queue delays all that one node sends, by up to `QUEUE_DELAY`."""
+    accused = Accused()
+    simulation, (*_, member) = _cluster(nodes, seed, accused)
+    for second in range(QUEUE_SECONDS):
+        delay = min(QUEUE_DELAY, QUEUE_GROWTH * (1 + second))
+        simulation.medium.egress[member.host] = Line(latency=Constant(delay))
+        simulation.advance(1.0)
     return len(accused.dead)
 
 
