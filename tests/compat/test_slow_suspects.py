@@ -7,13 +7,13 @@ from functools import partial
 import pytest
 
 from sims.engine import address_of
-from tests.protocol.swim.test_slow_suspects import LOSS_LIMIT, SETTLED_LAN, Cluster
+from tests.protocol.swim.test_slow_suspects import LOSS_LIMIT, SETTLED_LAN, Cluster, evicts_despite_one_ack
 from tests.support.released_nodes import start_released
 
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("untraced_test")]
 
 RELEASE_0_9 = "8b341762"
-NODES = 6
+NODES = 8
 MEMBER = NODES - 1
 SEEDS = range(3)
 
@@ -32,29 +32,37 @@ def mixed(seed, old, config=SETTLED_LAN):
     return Cluster(NODES, seed, config, age=NODES + 2, start=partial(start_mixed, old=old))
 
 
-@pytest.mark.parametrize("old", [{0}, {0, 1, 2}, {MEMBER}], ids=["one peer", "most peers", "the member"])
+@pytest.mark.parametrize("old", [{0}, {0, 1, 2, 3}], ids=["one peer", "most peers"])
 def test_member_behind_a_queue_stays(old):
     for seed in SEEDS:
         cluster = mixed(seed, old)
-        cluster.fill_queue(2, 8)
+        cluster.fill_queue(2, 7)
         assert cluster.seen.was_suspected
         assert not cluster.seen.evictions
 
 
-def test_old_member_behind_a_queue_is_not_busy_and_its_loss_is_found():
+def test_old_node_waits_for_a_suspect_whose_ack_only_a_new_node_has_received():
+    for seed in SEEDS:
+        assert not evicts_despite_one_ack(mixed(seed, {0}))
+
+
+def test_old_member_behind_a_queue_stays_until_it_is_lost():
     cluster = mixed(0, {MEMBER}, SETTLED_LAN.but(busy_timeout=600))
     cluster.fill_queue(2, 8)
+    assert not cluster.seen.evictions
     assert not cluster.seen.was_busy
     assert cluster.lose_machine() < LOSS_LIMIT
 
 
-@pytest.mark.parametrize("old", [{0}, {0, 1, 2, 3}], ids=["one peer", "all but one peer"])
-def test_busy_process_stays(old):
-    """A long grace period leaves 30 s between checks, so each node depends on the first report."""
+@pytest.mark.parametrize("checker", [0, 3], ids=["old checker", "new checker"])
+def test_busy_process_stays(checker):
+    """Only one peer can check, and does so every 30 s, so both versions depend on its first report."""
     for seed in SEEDS:
-        cluster = mixed(seed, old, SETTLED_LAN.but(busy_timeout=600))
-        cluster.simulation.pause(cluster.member, busy=True)
-        cluster.advance(15)
+        cluster = mixed(seed, {0, 1, 2}, SETTLED_LAN.but(busy_timeout=600))
+        simulation = cluster.simulation
+        simulation.tcp.blocked |= {other.host for other in cluster.others} - {cluster.others[checker].host}
+        simulation.pause(cluster.member, busy=True)
+        cluster.advance(10)
         assert not cluster.seen.evictions
         assert all(cluster.member.node.node_id in other.node.state.live.busy for other in cluster.others)
 

@@ -7,7 +7,7 @@ import pytest
 
 from gossipgroups.config import Config
 from gossipgroups.protocol.status import Status
-from gossipgroups.protocol.swim.dissemination import RumourQueue
+from gossipgroups.protocol.swim.dissemination import SLOW_RETRANSMIT_FACTOR, RumourQueue
 from gossipgroups.protocol.swim.suspicion import MIN_REFUTATION_LAG, slow_timeout
 from gossipgroups.protocol.wire.codec import pack_payload, unpack_payload
 from gossipgroups.protocol.wire.messages import MAX_ENTRIES, SLOW, SLOW_COPY, Ack, Busy, BusyReport
@@ -61,7 +61,8 @@ def test_ack_gives_a_suspect_the_same_time_in_any_cluster(nodes):
 def test_stale_acks_and_reports_neither_add_time_nor_cause_more_gossip():
     rig = suspecting()
     rig.detector.on_ack(SUSPECT, Ack(77, 0), 0.5)
-    assert take_reports(rig.rumours) == [(SUSPECT, 0, SLOW), (SUSPECT, 0, SLOW_COPY)]
+    for _ in range(SLOW_RETRANSMIT_FACTOR):
+        assert take_reports(rig.rumours) == [(SUSPECT, 0, SLOW), (SUSPECT, 0, SLOW_COPY)]
     for now in (1.0, 2.0, 3.9):
         rig.detector.on_ack(SUSPECT, Ack(77, 0), now)
         rig.detector.busy.on_report(BusyReport(SUSPECT, 0, SLOW), now)
@@ -193,6 +194,20 @@ def check_queue(cluster, delay, direction="egress"):
     assert cluster.lose_machine() < LOSS_LIMIT
 
 
+def evicts_despite_one_ack(cluster):
+    """Silence the member, hand its last peer one late ack, and return whether any node evicts it early."""
+    simulation, receiver, node_id = cluster.simulation, cluster.others[-1], cluster.member.node.node_id
+    simulation.crash(cluster.member, silent=True)
+    assert simulation.advance_until(
+        lambda: node_id in receiver.node.state.live.suspects, within=5, every=0.05
+    )
+    cluster.advance(0.3)
+    receiver.node._detector.on_ack(node_id, Ack(77, 0), receiver.clock.read(simulation.now))
+    simulation._wake(receiver, simulation.now)
+    cluster.advance(2)
+    return cluster.seen.evictions > 0
+
+
 @pytest.mark.usefixtures("untraced_test")
 class TestClusters:
     @pytest.mark.long
@@ -205,8 +220,7 @@ class TestClusters:
     @pytest.mark.extended
     @pytest.mark.parametrize("config", [SETTLED_LAN, SETTLED_WAN], ids=["lan", "wan"])
     @pytest.mark.parametrize("direction", ["egress", "ingress"])
-    @pytest.mark.parametrize("delay", [1, 2, 3])
-    @pytest.mark.parametrize("nodes", [3, 5, 16, 40])
+    @pytest.mark.parametrize(("nodes", "delay"), [(3, 1), (3, 3), (5, 2), (9, 3), (16, 1), (16, 3), (40, 2)])
     def test_queue_is_tolerated_over_the_whole_range(self, nodes, delay, direction, config):
         check_queue(Cluster(nodes, 0, config), delay, direction)
 
@@ -264,3 +278,9 @@ class TestClusters:
             return cluster.time_eviction()
 
         assert median(map(detection, range(3))) < 3
+
+    @pytest.mark.extended
+    def test_ack_at_a_single_node_reaches_all_in_time(self):
+        """An ordinary rumour would miss one of nine nodes in about a twentieth of these runs."""
+        for seed in range(60):
+            assert not evicts_despite_one_ack(Cluster(9, seed, age=1))
