@@ -23,7 +23,7 @@ DROP_ADVICE = {
     "sealed": "it is encrypted, but this node has no keys; start this node with the cluster's key file",
     "unknown key": (
         "it is encrypted with an unknown key; add the key here, or remove it from the sender. Nodes that "
-        "share no key are separate clusters"
+        "share no key cannot communicate"
     ),
     "forged": "it failed authentication: it is forged, or the sender has a different cluster name",
     "cluster or checksum": (
