@@ -140,10 +140,6 @@ class FleetCase(Case):
         return any(isinstance(step, Distribute) for step in self.steps)
 
     @property
-    def may_start_with_outdated_keys(self) -> bool:
-        return self.has_keys and any(isinstance(step, Outage) for step in self.steps)
-
-    @property
     def removes_key_early(self) -> bool:
         """Whether a key is removed without verifying the steps before."""
         return any(

@@ -281,7 +281,7 @@ class Fleet(Cluster):
             case cases.Outage(slot, seconds, end):
                 await self._delete(self._slots[slot], end)
                 await trio.sleep(seconds)
-                with trio.move_on_after(READINESS_PERIOD):  # it cannot start while its keys are outdated
+                with trio.move_on_after(READINESS_PERIOD):  # it cannot start with only a removed key
                     await self._create(slot).is_ready.wait()
             case cases.Unstick() if self._files:
                 slot, self._stuck = self._stuck, ""

@@ -28,10 +28,8 @@ def measure(fleet: Fleet) -> Iterator[Reading]:
     if fleet.case.removes_key_early:
         yield from (*_unreported_overlaps(fleet), *_balance(fleet))
         return
-    for check in _ghosts, _splits, _false_leaves, _starts, _balance:
+    for check in _ghosts, _splits, _false_leaves, _starts, _balance, _failed_starts:
         yield from check(fleet)
-    if not fleet.case.may_start_with_outdated_keys:  # such a start must fail
-        yield from _failed_starts(fleet)
     for shard in range(fleet.case.work.count):
         runs = fleet.runs_of(fleet.case.work, shard)
         yield from (*_overlaps(fleet, runs), *_idle(fleet, shard, runs))
@@ -40,7 +38,7 @@ def measure(fleet: Fleet) -> Iterator[Reading]:
 
 
 def _beside_stuck_host(fleet: Fleet) -> Iterator[Reading]:
-    """The stuck host is lost, and runs its shards on. The others stay one cluster, and all start."""
+    """The stuck host is lost in the end, and runs its shards on. The others stay together, and all start."""
     for check in _splits, _false_leaves, _failed_starts, _balance:
         yield from check(fleet)
     for shard in range(fleet.case.work.count):
