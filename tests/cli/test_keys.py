@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from contextlib import ExitStack
 from operator import itemgetter
 from pathlib import Path
@@ -181,6 +182,24 @@ def test_keys_list_shows_node_cut_off_by_rotation(path: Path, tmp_path: Path) ->
         one.stop()
     both = invoke("keys", "list", str(path), *seeds)
     assert (both.exit_code, "FILE cannot be combined" in both.stderr) == (2, True)
+
+
+@pytest.mark.parametrize(
+    ("rings", "warnings"),
+    [
+        ([["07fe"], ["07fe", "9c41"], ["9c41"], ["9c41"]], ["'a' and 'c', 'd'"]),
+        ([["9c41"], ["9c41"], ["plain", "9c41"], []], ["'d' and 'a', 'b'"]),
+        ([["07fe"], ["07fe", "9c41"]], []),
+    ],
+)
+def test_keys_list_names_live_nodes_without_a_common_key(rings, warnings, monkeypatch):
+    rows = [
+        {"node_id": name, "name": name, "address": name, "status": "alive", "live": True, "key_ids": ring}
+        for name, ring in zip("abcd", rings, strict=False)
+    ]
+    monkeypatch.setattr("gossipgroups.cli.query.remote.RemoteSource.read", lambda *_: rows)
+    shown = " ".join(invoke("keys", "list", "--seeds", "127.0.0.1").stdout.split())
+    assert re.findall("No messages pass between (.*?), because", shown) == warnings
 
 
 @pytest.mark.parametrize(
