@@ -104,7 +104,7 @@ class NodeRegister(_Register):
     name: str
     protocols: int = PROTOCOLS
     key_ids: bytes = b""
-    """The node's key ids, primary key first. Empty without encryption."""
+    """The node's key ids, with the key in use first (`key_choice.py`). Empty without encryption."""
     peer: Peer = field(init=False, repr=False)
 
     def __post_init__(self) -> None:
