@@ -21,7 +21,7 @@ MIN_CAPABILITIES = 4
 
 STEADY = Line(latency=Constant(0.0005))
 """A burst of datagrams arrives together, and is read in one turn."""
-SHORT_QUEUE = STEADY.but(bandwidth=12.5e6, queue=16_000)
+SHORT_QUEUE = STEADY.but(bandwidth=12.5e6, queue=12_000)
 """A link of 100 Mbit/s that drops the end of every full reply."""
 DISTANT = Line(latency=Constant(0.15))
 LINES = {
@@ -55,7 +55,10 @@ class Case:
     """How many of the members are claims of jobs, which are in hidden groups."""
     nodes: int = 2
     is_start: bool = False
-    """Whether the last node is a new process, which lacks everything. The first then hosts all members."""
+    """Whether the last node is a new process. The first then hosts all members, and all changes are joins.
+
+    The new process already has the unchanged members, as it would in the middle of a download.
+    """
     cut: float = 0.0
     """Seconds for which the sides have been apart. After a few, they have declared each other dead."""
     line: str = "steady"
@@ -76,11 +79,15 @@ def draw(seed: int, max_registers: int = MAX_REGISTERS) -> Case:
     has_own_groups = rng.random() < 0.5
     registers = min(_draw_registers(rng), max_registers)
     members = max(1, registers // 2) if has_own_groups else registers
-    is_start = rng.random() < 0.2
+    is_start = rng.random() < 1 / 3
+    most = rng.randint((members + 1) // 2, members)
+    changed = rng.choice((1, _log_uniform(rng, 1, members), most, most, members, members))
+    if is_start and rng.random() < 0.5:
+        changed = members
     return Case(
         members=members,
-        changed=rng.choice((1, _log_uniform(rng, 1, members), rng.randint(1, members), members, members)),
-        changes=rng.choice((("join",), ("update",), ("leave",), CHANGES)),
+        changed=changed,
+        changes=rng.choice((("join",), ("update",), rng.choice((("leave",), CHANGES)))),
         writers=rng.choice(("first", "last", "both", "both")),
         capability_bytes=_draw_length(rng, MIN_CAPABILITIES, MAX_CAPABILITIES),
         id_bytes=_draw_length(rng, MIN_ID_BYTES, MAX_NAME),
@@ -89,7 +96,7 @@ def draw(seed: int, max_registers: int = MAX_REGISTERS) -> Case:
         nodes=rng.choice((2, 2, 2, 3, 4)),
         is_start=is_start,
         cut=0.0 if is_start else rng.choice((0.0, 0.0, 15.0)),
-        line=rng.choice(("steady", "steady", "short queue", *LINES)),
+        line=rng.choice(("steady", "short queue", rng.choice(tuple(LINES)))),
         preset=rng.choice(("lan", "lan", "lan", "wan")),
         has_keys=rng.random() < 0.3,
         seed=seed,
@@ -98,12 +105,13 @@ def draw(seed: int, max_registers: int = MAX_REGISTERS) -> Case:
 
 def _draw_registers(rng: random.Random) -> int:
     full_listing = HASHES_PER_MESSAGE * Config.lan().repair_datagrams
-    near_full_listing = round(full_listing * rng.uniform(0.8, 1.05))
+    # The bounds of the intervals take a twentieth of a listing.
+    near_full_listing = round(full_listing * rng.uniform(0.9, 0.97))
     return rng.choice((_log_uniform(rng, 1, 300), _log_uniform(rng, 300, MAX_REGISTERS), near_full_listing))
 
 
 def _draw_length(rng: random.Random, shortest: int, longest: int) -> int:
-    return rng.choice((shortest, shortest, rng.randint(shortest, longest), longest))
+    return rng.choice((shortest, rng.randint(shortest, longest), longest))
 
 
 def _log_uniform(rng: random.Random, least: int, most: int) -> int:

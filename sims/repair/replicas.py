@@ -22,7 +22,7 @@ class Replicas:
     """The registers of both sides, and the members that every node must end up with."""
 
     common: dict[Key, Register] = field(default_factory=dict)
-    """What all running nodes have before the changes."""
+    """What all nodes have before the changes."""
     first: dict[Key, Register] = field(default_factory=dict)
     """The changes that only the first side has."""
     last: dict[Key, Register] = field(default_factory=dict)
@@ -62,10 +62,10 @@ def build_replicas(case: Case, first: NodeId, last: NodeId) -> Replicas:
 
 
 def _change_of(case: Case, number: int) -> Change | None:
-    if case.is_start:
-        return "join"
     if number >= case.changed:
         return None
+    if case.is_start:
+        return "join"
     return case.changes[number // 2 % len(case.changes)]  # each writer gets every kind
 
 

@@ -11,7 +11,7 @@ from types import ModuleType
 
 from gossipgroups.protocol.registers import MembershipRegister, Register
 from sims.engine import Clock, Process, Simulation, address_of
-from sims.engine.simulation import CLUSTER, JOIN_TIMEOUT
+from sims.engine.simulation import CLUSTER
 from sims.repair.cases import LINES, STEADY, Case
 from sims.repair.replicas import Replicas, build_replicas
 from sims.repair.traffic import Traffic
@@ -37,7 +37,7 @@ class Outcome:
     seconds: float
     """How long the repair took, or infinity if the replicas still differ."""
     wrong_members: int
-    """Missing, outdated and surplus members at the end, summed over the nodes."""
+    """Missing, outdated and surplus members at the end of a start and of the run, summed over the nodes."""
     difference: int
     """The bytes of the registers that were new to a node, summed over the nodes."""
     traffic: Traffic
@@ -56,10 +56,16 @@ def run(case: Case, importers: Mapping[int, Importer] | None = None) -> Outcome:
     began, traffic = simulation.now, Traffic()
     simulation.watch(traffic)
     difference = replicas.size_of(replicas.first) + (case.nodes - 1) * replicas.size_of(replicas.last)
-    is_equal = simulation.advance_until(cluster.is_equal, _time_limit(case, difference), POLL_INTERVAL)
+    stalled_at = began + _time_limit(case, difference)
+    wrong_members = 0
+    if case.is_start:
+        new = cluster.processes[-1]
+        simulation.advance_until(lambda: new.node.has_state, stalled_at - simulation.now, POLL_INTERVAL)
+        wrong_members += _count_wrong_members(new, replicas)
+    is_equal = simulation.advance_until(cluster.is_equal, stalled_at - simulation.now, POLL_INTERVAL)
     seconds = simulation.now - began if is_equal else inf
     simulation.advance(TAIL)
-    wrong_members = sum(_count_wrong_members(process, replicas) for process in cluster.processes)
+    wrong_members += sum(_count_wrong_members(process, replicas) for process in cluster.processes)
     return Outcome(seconds, wrong_members, difference, traffic)
 
 
@@ -99,6 +105,7 @@ class _Cluster:
         simulation.medium.line = LINES[case.line]
         if case.is_start:
             self._start_next()
+            self._store(running, replicas.common.values())
         return replicas
 
     def is_equal(self) -> bool:
@@ -125,7 +132,8 @@ class _Cluster:
         )
         process = simulation.adopt(node, address, clock)
         simulation.seek(process, [address_of(0)] if index else [])
-        simulation.after(JOIN_TIMEOUT if index else 0.0, node.finish_startup)
+        if not index:
+            node.finish_startup()  # the others wait until they have joined, however long that takes
         self.processes.append(process)
 
     def _store(self, index: int, registers: Iterable[Register]) -> None:

@@ -80,3 +80,9 @@ def start_released(simulation, commit, address, seeds=()):
     node.seek(tuple(address_class(*seed) for seed in seeds), clock.read(simulation.now))
     simulation.after(simulation.join_timeout, node.finish_startup)
     return process
+
+
+def importer_of(commit):
+    """Return a function like `import_module` for the modules of a release."""
+    package = _load_package(commit)
+    return lambda name: import_module(name.replace("gossipgroups", package, 1))
