@@ -93,8 +93,10 @@ FLOODING_FRACTION = 0.3
 """Fraction of those with a flood of joins and leaves."""
 SLOW_LINK_FRACTION = 0.15
 """Fraction of small schedules that begin with a steady stream, or with a start on a thin link."""
-LARGE_REPAIR_FRACTION = 0.12
-"""Fraction of small schedules that end with hundreds of members that differ between two sides."""
+MAX_NODES_FOR_LARGE_REPAIR = 5
+"""Among more nodes, checking such a state is slow, and gossip removes most of the difference."""
+LARGE_REPAIR_FRACTION = 0.3
+"""Fraction of those schedules that end with hundreds of members that differ between two sides."""
 STEADY = Line(latency=Constant(0.0005))
 STEADY_LINES = (STEADY, STEADY, *(STEADY.but(bandwidth=12.5e6, queue=queue) for queue in (8_000, 16_000)))
 """Links without jitter, on which a burst is read in one turn. A short queue drops the end of each burst."""
@@ -274,7 +276,7 @@ class StepGenerator:
     def large_difference(self) -> Steps:
         """Change hundreds of members on both sides of a partition, which is left for the end to heal."""
         rng, size = self.rng, self.rng.choice((0, 200, MAX_PADDING, MAX_PADDING))
-        writers = rng.sample(range(self.nodes), min(self.nodes, rng.randint(2, 4)))
+        writers = rng.sample(range(self.nodes), min(self.nodes, rng.randint(2, 3)))
         joins = [Host("join", slot, self.group, MAX_HOSTED, size=size) for slot in writers]
         changes = [replace(join, what=rng.choice(("update", "update", "update", "leave"))) for join in joins]
         partition = Partition((tuple(sorted(writers[::2])),))
@@ -452,7 +454,7 @@ def draw(seed: int, large_share: float = LARGE_SHARE) -> Schedule:
 def _add_large_repair(schedule: Schedule, generator: StepGenerator) -> Schedule:
     """End with a large difference on steady links. It is drawn last, so the other schedules are unchanged."""
     rng = generator.rng
-    if schedule.nodes > MAX_NODES or rng.random() >= LARGE_REPAIR_FRACTION:
+    if schedule.nodes > MAX_NODES_FOR_LARGE_REPAIR or rng.random() >= LARGE_REPAIR_FRACTION:
         return schedule
     if any(isinstance(step, Host) and step.count > FEW_HOSTED for step in schedule.steps):
         return schedule  # a node could end up with more than `MAX_HOSTED` allows for
