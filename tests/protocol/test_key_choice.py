@@ -101,11 +101,17 @@ def test_stuck_host_that_few_nodes_reach_is_named_by_all_and_delays_no_change_fo
     for host in healthy[holders:]:
         cluster.reload(host, "n")
 
-    began = cluster.now
+    runs, deaths = cluster.running, []
+    cluster.on_death = lambda run, host: deaths.append((run, host))
     assert max(cluster.time_change(host) for host in hosts[:6]) < inf
-    cluster.sleep(began + size * period - cluster.now)  # every node has probed every other
-    runs = cluster.running
-    assert {host: run.node.stats.suspicions for host, run in runs.items()} == dict.fromkeys(hosts, 0)
+
+    # Until gossip has told it of the removals, the stuck host may choose relays that cannot read it.
+    assert cluster.wait_for(lambda: len(runs[stuck].node.key_choice.cut_off) == size - 1 - holders, period)
+    cluster.sleep(period)  # for the probes that began before
+    suspicions = {host: run.node.stats.suspicions for host, run in runs.items()}
+    cluster.sleep(size * period)  # every node probes every other
+    assert {host: run.node.stats.suspicions for host, run in runs.items()} == suspicions
+    assert deaths == []
     for host in healthy:
         choice = runs[host].node.key_choice
         assert (*choice.waits_for, *choice.cut_off) == (stuck,)
