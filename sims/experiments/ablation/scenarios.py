@@ -29,7 +29,7 @@ MERGES = 10
 """Merges per run, because only some of them deliver the member by repair."""
 DISTANT_ROUND_TRIP = 0.3
 HEALING_MARGIN = 0.15
-QUEUE_DELAY, QUEUE_GROWTH, QUEUE_SECONDS = 2.0, 0.5, 30
+QUEUE_DELAY, QUEUE_GROWTH, QUEUE_SECONDS = 3.0, 0.5, 30
 """A queue's longest delay, its growth per second, and how long it lasts."""
 TURN_WINDOW = 0.2
 """Seconds after a change in which turns are counted. An idle node takes about 0.6 turns in that time."""
