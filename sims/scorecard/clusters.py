@@ -53,6 +53,8 @@ class Cluster:
     """Further simulations per seed. Each has a start, and repeats situations whose times vary much."""
     scores_ends: bool = True
     """Whether the start and the stop are rows. They need not be if a similar cluster has them."""
+    age: float = 0
+    """Idle seconds after the start."""
 
     @property
     def situations(self) -> list[Situation]:
@@ -65,6 +67,9 @@ def _distant(round_trip: float, loss: float = 0.0) -> Line:
     return Line(latency=Uniform(0.45 * round_trip, 0.55 * round_trip), loss=loss)
 
 
+SETTLED_AGE = 300
+"""Seconds in which the ack timeout falls to its steady value. Until then, it hides false evictions."""
+
 _SINGLE_CHANGES: list[Situation] = [add_one, join_and_leave, stop_one, kill_one]
 _ADD_AND_STOP: list[Situation] = [add_one, stop_one]
 _STARTS: list[Situation] = [add_one_with_three_groups, short_lived, add_one_with_dead_seed, add_beside_lost]
@@ -74,7 +79,9 @@ SEQUENCES = {
     "faults-wan6": Cluster(
         Setup(6, _distant(0.15), Config.wan()), [lose_after_blip], window=10, scores_ends=False
     ),
-    "uploads6": Cluster(Setup(6, _distant(0.08)), [lose_after_congestion, delay_grows], scores_ends=False),
+    "uploads6": Cluster(
+        Setup(6, _distant(0.08)), [lose_after_congestion, delay_grows], scores_ends=False, age=SETTLED_AGE
+    ),
 }
 """The clusters with faults in sequence. Runs saved up to 0.8.0 lack them."""
 CLUSTERS = {

@@ -10,6 +10,8 @@ import trio
 from click.testing import CliRunner
 
 from gossipgroups import Config
+from gossipgroups.protocol.swim import prober
+from gossipgroups.protocol.swim.round_trips import RoundTrips
 from gossipgroups.testing import Line, Uniform
 from sims.scorecard import sequences, situations
 from sims.scorecard.__main__ import main
@@ -377,6 +379,22 @@ def test_sequence_times_only_its_last_fault():
     figures = measure(sequences.lose_after_blip, size=3)
     assert 1 < figures["callback_median"] <= figures["callback"] < sequences.RECOVERY
     assert figures["errors"] == figures["failed"] == 0
+
+
+@pytest.mark.long
+def test_ack_timeout_has_settled_before_the_uploads(monkeypatch):
+    estimators = []
+
+    def make_estimator(config):
+        estimators.append(RoundTrips(config))
+        return estimators[-1]
+
+    async def situation(world):
+        assert max(estimator.timeout for estimator in estimators) < 1.2 * Config.lan().probe_timeout_min
+
+    monkeypatch.setattr(prober, "RoundTrips", make_estimator)
+    uploads = CLUSTERS["uploads6"]
+    play(replace(uploads, setup=replace(uploads.setup, size=2), changes=[situation]), seed=1)
 
 
 @pytest.mark.harness
