@@ -100,6 +100,11 @@ class Download:
         source = self._catch_up.backlog_at
         return source is not None and source in self._live and not self._catch_up.has_state
 
+    def on_digest_match(self, sender: NodeId) -> None:
+        """Record an ack with the local digest. Repairs may have finished a download whose rounds stopped."""
+        if sender == self._catch_up.backlog_at:
+            self._catch_up.backlog_at = None
+
     def on_request(self) -> None:
         """Record that this turn's greetings are being sent."""
         self._catch_up.requested_digest = self._replica.digest
