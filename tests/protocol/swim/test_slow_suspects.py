@@ -8,7 +8,7 @@ import pytest
 from gossipgroups.config import Config
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.dissemination import SLOW_RETRANSMIT_FACTOR, RumourQueue
-from gossipgroups.protocol.swim.suspicion import MIN_REFUTATION_LAG, slow_timeout
+from gossipgroups.protocol.swim.suspicion import EVICTION_MEMORY, MIN_REFUTATION_LAG, slow_timeout
 from gossipgroups.protocol.wire.codec import pack_payload, unpack_payload
 from gossipgroups.protocol.wire.messages import MAX_ENTRIES, SLOW, SLOW_COPY, Ack, Busy, BusyReport
 from gossipgroups.protocol.wire.outbox import ROOM
@@ -111,6 +111,26 @@ def test_next_suspicion_starts_slow_only_soon_after_a_queue(lag, calm, awareness
     began = 0.3 + lag + calm
     accuse(rig, began, incarnation=1)
     assert rig.status() is Status.SUSPECT
+    assert deadline(rig) == pytest.approx(began + expected)
+
+
+@pytest.mark.parametrize(
+    ("lag", "calm", "expected"),
+    [
+        pytest.param(QUEUE_LAG, 0.9 * EVICTION_MEMORY, SLOW_TIMEOUT, id="soon after a queue"),
+        pytest.param(QUEUE_LAG, 1.1 * EVICTION_MEMORY, CONFIG.silent_timeout, id="long after a queue"),
+        pytest.param(0.01, 0.1, CONFIG.silent_timeout, id="soon after a pause"),
+    ],
+)
+def test_queue_is_remembered_longer_if_the_node_was_evicted(lag, calm, expected):
+    rig = suspecting()
+    rig.learn(a_node(TARGET, 0, Status.DEAD), 1.0)
+    rig.learn(a_node(TARGET, 1), 2.0)
+    accuse(rig, 3.0, incarnation=1)
+    rig.detector.on_ack(SUSPECT, Ack(77, 0), 3.3)
+    rig.learn(a_node(TARGET, 2), 3.3 + lag)
+    began = 3.3 + lag + calm * CONFIG.probe_period
+    accuse(rig, began, incarnation=2)
     assert deadline(rig) == pytest.approx(began + expected)
 
 
@@ -223,6 +243,22 @@ class TestClusters:
     @pytest.mark.parametrize(("nodes", "delay"), [(3, 1), (3, 3), (5, 2), (9, 3), (16, 1), (16, 3), (40, 2)])
     def test_queue_is_tolerated_over_the_whole_range(self, nodes, delay, direction, config):
         check_queue(Cluster(nodes, 0, config), delay, direction)
+
+    @pytest.mark.long
+    @pytest.mark.parametrize("nodes", [3, 5])
+    def test_sudden_bursts_evict_a_member_only_once(self, nodes):
+        """The bursts go on for longer than `EVICTION_MEMORY`."""
+        cluster = Cluster(nodes, 0)
+        egress = cluster.simulation.medium.egress
+        evictions = []
+        for _ in range(6):
+            egress[cluster.member.host] = Line(latency=Constant(2.0))
+            cluster.advance(6)
+            del egress[cluster.member.host]
+            cluster.advance(14)
+            evictions.append(cluster.seen.evictions)
+        assert evictions[0] == evictions[-1] > 0
+        assert cluster.lose_machine() < LOSS_LIMIT
 
     @pytest.mark.long
     def test_queue_is_tolerated_in_an_old_cluster_with_the_defaults(self):
