@@ -500,9 +500,6 @@ class HostAddress:
     def on_datagram(self, source: Address) -> None:
         """Do nothing: the host knows its address."""
 
-    def hurry(self) -> None:
-        """Do nothing: `check` has no rate limit."""
-
     def check(self, others: Iterable[Address], *, is_unreachable: bool, now: float) -> Address | None:
         """Return the new address to advertise, or `None` if it is unchanged."""
         if self._datagrams.address == self._advertised:

@@ -95,9 +95,6 @@ class AddressFinder(Protocol):
     def on_datagram(self, source: Address) -> None:
         """Record the source of a received datagram."""
 
-    def hurry(self) -> None:
-        """Exempt the next `check` from any rate limit."""
-
     def check(self, others: Iterable[Address], *, is_unreachable: bool, now: float) -> Address | None:
         """Return a new address to advertise, or `None` to keep the current one.
 
@@ -122,7 +119,8 @@ class OwnAddress:
             if is_loopback(self.advertised.host):  # a remote peer appeared, and cannot use loopback
                 self.hurry()
 
-    def hurry(self) -> None:  # noqa: D102
+    def hurry(self) -> None:
+        """Exempt the next `check` from the rate limit."""
         self._check_at = 0.0
 
     def check(  # noqa: D102
