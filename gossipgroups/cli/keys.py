@@ -223,6 +223,10 @@ def _advise(usage: _KeyUsage, live_count: int, names: Mapping[str, str]) -> Iter
         # The nodes advertise the same ids whether the key is half added or half removed.
         holders = _list_names(usage.accepted_by, names)
         yield f"Only {holders} accept(s) the unused key {usage.key_id}. Finish adding or removing it."
+        yield (
+            f"A rotation to key {usage.key_id} waits for {_list_names(usage.lacked_by, names)}. Until then, "
+            "the key counts as unused, and the old key must stay."
+        )
     if 0 < len(usage.used_by) < live_count:
         yield f"Do not remove key {usage.key_id} while {_list_names(usage.used_by, names)} use(s) it."
     if usage.used_by and usage.lacked_by_dead:
