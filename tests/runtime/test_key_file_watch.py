@@ -42,16 +42,14 @@ async def test_logged_node_names_are_escaped_and_truncated(
 ) -> None:
     names = (EVIL, "bad\udcff", *("n" * 200 for _ in range(8000)))
     file: Any = SimpleNamespace(changed=lambda: KeyRing([NEW]))
-    snapshot: Any = SimpleNamespace(without_key=lambda key_id: names, sealing_with=lambda key_id: names)
+    snapshot: Any = SimpleNamespace(sealing_with=lambda key_id: names)
     with trio.CancelScope() as scope:
         await follow_keys(file, KeyRing([OLD]), "me", lambda ring: scope.cancel(), lambda: snapshot)
-    warnings = [record.getMessage() for record in caplog.records if record.levelname == "WARNING"]
-    assert len(warnings) == 2
-    for warning in warnings:
-        assert warning.isprintable()
-        assert repr(EVIL) in warning
-        assert "and 7994 more" in warning
-        assert len(warning) < 2000
+    (warning,) = [record.getMessage() for record in caplog.records if record.levelname == "WARNING"]
+    assert warning.isprintable()
+    assert repr(EVIL) in warning
+    assert "and 7994 more" in warning
+    assert len(warning) < 2000
 
 
 async def test_hung_read_is_logged_once(autojump_clock, monkeypatch, caplog):
