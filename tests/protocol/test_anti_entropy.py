@@ -571,6 +571,13 @@ def test_every_hash_is_sometimes_listed_in_the_first_datagram():
     assert listed == {register.hash for register in stored}
 
 
+def test_short_listing_is_one_message_wherever_it_starts():
+    """A download estimates what it still lacks from the latest message."""
+    side = Side(1, _records(20, 5))
+    listings = _first_messages(side, Buckets(*replica_of(_records(20, 6)).tree.summary()), Hashes)
+    assert all(listing == listings[0] for listing in listings)
+
+
 def test_unlisted_node_is_always_in_the_first_datagram():
     side = Side(1, [*_records(200, 5), a_node(7)])
     assert all(a_node(7).packed in repair.registers for repair in _first_messages(side, _listing([]), Repair))

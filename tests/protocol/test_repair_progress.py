@@ -118,8 +118,8 @@ STALLS = {repeat_outdated_registers: 337, list_in_order_unless_truncated: 92, mi
 @pytest.mark.parametrize("stall", STALLS, ids=lambda stall: stall.__name__)
 def test_property_finds_the_stall(stall, monkeypatch):
     # These releases also sent the lowest registers first. A random start alone ends some of their stalls.
-    monkeypatch.setattr(Reconciler, "_rotate", lambda self, items: items)
-    mutate(monkeypatch, Reconciler._compare, "_records_last(unlisted)", "unlisted")
+    unlisted = "_unlisted_registers(buckets, intervals, listed), now)\n    wanted.sort()"
+    mutate(monkeypatch, Reconciler._compare, "_records_last(unlisted), now)", unlisted)
     stall(monkeypatch)
     assert any(not run(draw(seed)).is_repaired for seed in chain([STALLS[stall]], range(CASES)))
 
