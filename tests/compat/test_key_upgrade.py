@@ -4,7 +4,7 @@ import pytest
 
 from tests.support.key_cluster import load_protocol
 from tests.support.key_states import VISITOR, reachable_scenarios, scenario_of, violations
-from tests.support.releases import Release
+from tests.support.released_nodes import importer_of
 
 pytestmark = pytest.mark.usefixtures("untraced")
 
@@ -15,7 +15,7 @@ IN_CI = [("rotate", 2), ("enable", 2)]
 
 @pytest.fixture(scope="module")
 def old():
-    return load_protocol(Release.from_git("8b341762").folder)
+    return load_protocol(importer_of("8b341762"))
 
 
 @pytest.mark.parametrize(

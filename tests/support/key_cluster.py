@@ -5,14 +5,11 @@ A ring is a string with one letter per key: `p` is `plain`, and `-` stands for a
 
 from __future__ import annotations
 
-import sys
 from dataclasses import dataclass, field
-from functools import cache
 from importlib import import_module
 from math import inf
 from random import Random
-from types import ModuleType, SimpleNamespace
-from unittest.mock import patch
+from types import SimpleNamespace
 
 from gossipgroups.config import Config
 from gossipgroups.protocol.keys import PLAIN, Key
@@ -28,25 +25,14 @@ DISCOVERY_GRACE = 1.0
 """Seconds for which a coordinator that is a seed itself waits for the other seeds."""
 
 
-def _import_protocol():
+def load_protocol(load):
+    """Return the modules of a node. `load` is `import_module`, or a release's (`released_nodes.py`)."""
     names = {"node": "node", "keys": "keys", "seal": "wire.seal", "rules": "groups.rules"}
-    modules = {alias: import_module(f"gossipgroups.protocol.{name}") for alias, name in names.items()}
-    return SimpleNamespace(config=import_module("gossipgroups.config"), **modules)
+    modules = {alias: load(f"gossipgroups.protocol.{name}") for alias, name in names.items()}
+    return SimpleNamespace(config=load("gossipgroups.config"), **modules)
 
 
-PRESENT = _import_protocol()
-
-
-@cache
-def load_protocol(folder):
-    """Import the protocol of the release in `folder` beside the present one."""
-    package = ModuleType("gossipgroups")  # without its `__init__`, which would import the whole library
-    package.__path__ = [str(folder / "gossipgroups")]
-    with patch.dict(sys.modules):
-        for name in [name for name in sys.modules if name.startswith("gossipgroups.")]:
-            del sys.modules[name]
-        sys.modules["gossipgroups"] = package
-        return _import_protocol()
+PRESENT = load_protocol(import_module)
 
 
 @dataclass(eq=False)
