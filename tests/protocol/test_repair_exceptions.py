@@ -139,8 +139,12 @@ def test_path_must_deliver_two_full_datagrams(line, is_repaired, is_start, monke
 
 
 @pytest.mark.long
-def test_start_behind_a_short_queue_needs_only_an_upgraded_seed():
-    case = Case(1300, 1300, has_own_groups=True, is_start=True, line="short queue")
-    release = importer_of("8b341762")
-    assert run(case, {1: release}).is_repaired
-    assert not run(case, {0: release}).is_repaired
+@pytest.mark.extended
+@pytest.mark.parametrize("old_nodes", [(), (0,), (1,)], ids=["neither", "seed", "new process"])
+def test_large_start_behind_a_short_queue_stalls_if_either_side_runs_0_9_0(old_nodes):
+    """An old seed always loses the same hashes. An old process ignores them until an ack gets through."""
+    case = Case(
+        1778, 1778, capability_bytes=208, id_bytes=255, has_own_groups=True, is_start=True, line="short queue"
+    )
+    outcome = run(case, dict.fromkeys(old_nodes, importer_of("8b341762")))
+    assert outcome.is_repaired == (not old_nodes)

@@ -37,9 +37,9 @@ def test_replicas_converge(seed):
 @pytest.mark.parametrize("seed", seeds(4, 60))
 def test_replicas_converge_if_one_side_runs_0_9_0(seed):
     case = draw(CASES + seed)
-    # A start needs an upgraded seed: see `test_repair_exceptions.py`.
-    is_last_old = case.is_start or seed % 2
-    old_nodes = [case.nodes - 1] if is_last_old else range(case.nodes - 1)
+    if case.is_start and case.line == "short queue":
+        case = replace(case, line="steady")  # an exception, which `test_repair_exceptions.py` tests
+    old_nodes = [case.nodes - 1] if seed % 2 else range(case.nodes - 1)
     assert run(case, dict.fromkeys(old_nodes, importer_of(RELEASE_0_9_0))).is_repaired, case
 
 
