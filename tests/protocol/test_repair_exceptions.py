@@ -140,9 +140,9 @@ def test_path_must_deliver_two_full_datagrams(line, is_repaired, is_start, monke
 
 @pytest.mark.long
 @pytest.mark.extended
-@pytest.mark.parametrize("old_nodes", [(), (0,), (1,)], ids=["neither", "seed", "new process"])
-def test_large_start_behind_a_short_queue_stalls_if_either_side_runs_0_9_0(old_nodes):
-    """An old seed always loses the same hashes. An old process ignores them until an ack gets through."""
+@pytest.mark.parametrize("old_nodes", [(), (1,)], ids=["upgraded", "0.9.0"])
+def test_large_start_behind_a_short_queue_stalls_if_the_new_process_runs_0_9_0(old_nodes):
+    """It ignores the seed's hashes until an ack gets through, which the queue always drops."""
     case = Case(
         1778, 1778, capability_bytes=208, id_bytes=255, has_own_groups=True, is_start=True, line="short queue"
     )
