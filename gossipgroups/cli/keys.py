@@ -223,10 +223,8 @@ def _advise(usage: _KeyUsage, live_count: int, names: Mapping[str, str]) -> Iter
         # The nodes advertise the same ids whether the key is half added or half removed.
         holders = _list_names(usage.accepted_by, names)
         yield f"Only {holders} accept(s) the unused key {usage.key_id}. Finish adding or removing it."
-        yield (
-            f"A rotation to key {usage.key_id} waits for {_list_names(usage.lacked_by, names)}. Until then, "
-            "the key counts as unused, and the old key must stay."
-        )
+        behind = _list_names(usage.lacked_by, names)
+        yield f"If key {usage.key_id} is the new one, the rotation waits for {behind}: keep the old key."
     if 0 < len(usage.used_by) < live_count:
         yield f"Do not remove key {usage.key_id} while {_list_names(usage.used_by, names)} use(s) it."
     if usage.used_by and usage.lacked_by_dead:
@@ -241,8 +239,9 @@ def _name_disconnected(live: Sequence[_Node]) -> Iterator[str]:
         names_by_keys.setdefault(frozenset(_key_ids_of(node)), []).append(node["name"])
     for (key_ids, names), (other_ids, other_names) in combinations(names_by_keys.items(), 2):
         if key_ids.isdisjoint(other_ids):
-            fewer, more = (name_list(tuple(each)) for each in sorted((names, other_names), key=len))
-            yield f"No messages pass between {fewer} and {more}, because they have no key in common."
+            smaller, larger = sorted((names, other_names), key=len)
+            between = f"{name_list(tuple(smaller))} and {name_list(tuple(larger))}"
+            yield f"No messages pass between {between}, because they have no key in common."
 
 
 def _list_names(node_ids: Iterable[str], names: Mapping[str, str]) -> str:

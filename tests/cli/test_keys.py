@@ -170,7 +170,7 @@ def test_keys_list_shows_node_cut_off_by_rotation(path: Path, tmp_path: Path) ->
                 return " ".join(invoke("keys", "list", *seeds, "--keys", str(path)).stdout.split())
 
             wait_until(lambda: f"Only 'one' accept(s) the unused key {new}." in shown(), shown)
-            assert f"A rotation to key {new} waits for 'two'." in shown()
+            assert f"If key {new} is the new one, the rotation waits for 'two': keep the old key." in shown()
             assert f"{new} 0 of 2 1 of 2 'two'" in shown()
             lagging = ("--seeds", two.event("Started")["address"])
             assert new in invoke("keys", "list", *lagging, "--keys", str(path)).stdout
