@@ -64,7 +64,7 @@ def _measure(seeds: range, where: Where) -> Table:
 
 def _describe(outcomes: list[Outcome]) -> str:
     seconds = max(outcome.seconds for outcome in outcomes)
-    ratio = max(outcome.traffic.total / outcome.difference for outcome in outcomes)
+    ratio = max(outcome.sent_bytes / outcome.difference for outcome in outcomes)
     return "stalled" if seconds == inf else f"{seconds:.1f} s, {ratio:.1f}"
 
 

@@ -14,7 +14,6 @@ from sims.engine import Clock, Process, Simulation, address_of
 from sims.engine.simulation import CLUSTER
 from sims.repair.cases import LINES, STEADY, Case
 from sims.repair.replicas import Replicas, build_replicas
-from sims.repair.traffic import Traffic
 
 Importer = Callable[[str], ModuleType]
 """Returns a module of the release that a node runs, given its full name."""
@@ -40,7 +39,8 @@ class Outcome:
     """Missing, outdated and surplus members at the end of a start and of the run, summed over the nodes."""
     difference: int
     """The bytes of the registers that were new to a node, summed over the nodes."""
-    traffic: Traffic
+    sent_bytes: int
+    """The bytes that all nodes have sent, including probes, gossip and dropped datagrams."""
 
     @property
     def is_repaired(self) -> bool:
@@ -53,8 +53,7 @@ def run(case: Case, importers: Mapping[int, Importer] | None = None) -> Outcome:
     cluster = _Cluster(case, importers or {})
     simulation = cluster.simulation
     replicas = cluster.prepare()
-    began, traffic = simulation.now, Traffic()
-    simulation.watch(traffic)
+    began, sent_before = simulation.now, simulation.sent_bytes
     difference = replicas.size_of(replicas.first) + (case.nodes - 1) * replicas.size_of(replicas.last)
     stalled_at = began + _time_limit(case, difference)
     wrong_members = 0
@@ -66,7 +65,7 @@ def run(case: Case, importers: Mapping[int, Importer] | None = None) -> Outcome:
     seconds = simulation.now - began if is_equal else inf
     simulation.advance(TAIL)
     wrong_members += sum(_count_wrong_members(process, replicas) for process in cluster.processes)
-    return Outcome(seconds, wrong_members, difference, traffic)
+    return Outcome(seconds, wrong_members, difference, simulation.sent_bytes - sent_before)
 
 
 def _time_limit(case: Case, difference: int) -> float:

@@ -67,13 +67,13 @@ def test_large_repair_sends_at_most_five_times_the_difference(name, line):
     outcome = run(replace(DIFFERENCES[name], line=line))
     assert outcome.is_repaired
     assert outcome.difference >= LARGE_DIFFERENCE
-    assert outcome.traffic.total <= MAX_BYTES_PER_BYTE * outcome.difference
+    assert outcome.sent_bytes <= MAX_BYTES_PER_BYTE * outcome.difference
 
 
 def test_distant_repair_would_send_more_if_crossing_requests_were_served(monkeypatch):
     monkeypatch.setattr(Reconciler, "has_reply_in_flight", lambda *_: False)
     outcome = run(replace(DIFFERENCES["updates"], line="300 ms"))
-    assert outcome.traffic.total > MAX_BYTES_PER_BYTE * outcome.difference
+    assert outcome.sent_bytes > MAX_BYTES_PER_BYTE * outcome.difference
 
 
 # The stalls of earlier releases.
