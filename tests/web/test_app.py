@@ -175,6 +175,28 @@ def test_app_can_be_mounted_in_fastapi() -> None:
     asyncio.run(main())
 
 
+def test_mounted_app_follows_the_coordinator_that_a_function_returns(internal_errors, caplog):
+    host = FastAPI()
+    host.state.coordinator = None
+    host.mount("/gossip", make_app(lambda: host.state.coordinator))
+
+    async def main():
+        async with client_of(host) as client:
+            assert "not joined" in (await client.get("/gossip/ready")).text
+            for name in ("first", "second"):
+                async with gg.get_coordinator("gossip:///mounted", name, seeds=()) as host.state.coordinator:
+                    assert (await client.get("/gossip/ready")).status_code == 200
+                    assert name in (await client.get("/gossip/members")).text
+                assert (await client.get("/gossip/ready")).status_code == 503
+            host.state.coordinator = "gossip://"
+            assert (await client.get("/gossip/ready")).status_code == 500
+
+    asyncio.run(main())
+    assert "must return a coordinator or None" in caplog.text
+    with pytest.raises(gg.InvalidValue, match="is not async"):
+        make_app(main)
+
+
 # Members.
 
 
