@@ -6,6 +6,7 @@ sse-starlette also watches uvicorn's handler, and would end every event stream a
 
 from __future__ import annotations
 
+import asyncio
 import inspect
 import signal
 import threading
@@ -26,20 +27,32 @@ class _SharedHandler:
         self._previous = signal.signal(number, self)
 
     def __call__(self, number: int, frame: FrameType | None) -> None:
+        if not self.listeners:  # a handler that had displaced this one has put it back
+            self._restore_previous()
+            signal.raise_signal(number)
+            return
         self._was_called = True
         for listener in list(self.listeners):
             listener(number, frame)
 
     def uninstall(self) -> None:
+        is_displaced = signal.getsignal(self._number) is not self
+        if not is_displaced:  # a later handler must stay
+            self._restore_previous()
+        was_called, self._was_called = self._was_called, False
+        if was_called and callable(self._previous) and self._previous_needs_signal():
+            # A real signal would also wake the event loop's handler a second time.
+            self._previous(self._number, inspect.currentframe())
+
+    def _restore_previous(self) -> None:
         signal.signal(self._number, signal.SIG_DFL if self._previous is None else self._previous)
-        if self._was_called and self._previous_needs_signal():
-            signal.raise_signal(self._number)
 
     def _previous_needs_signal(self) -> bool:
         """The program's own handler or another server's does. A default would skip the program's cleanup."""
-        if self._number == signal.SIGTERM:
-            return callable(self._previous)
-        return inspect.ismethod(self._previous)  # Python's and asyncio's defaults are callable too
+        if isinstance(getattr(self._previous, "__self__", None), asyncio.AbstractEventLoop):
+            return False  # uvloop has learnt of the signal through its wake-up descriptor
+        # Python's and asyncio's defaults for Ctrl-C are callable too.
+        return self._number == signal.SIGTERM or inspect.ismethod(self._previous)
 
 
 @contextmanager
