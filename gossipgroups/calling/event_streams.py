@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from gossipgroups.calling.loops import TimeLimit
+from gossipgroups.calling.sse_starlette_internals import StreamGuard
 
 Send = Callable[[Any], Awaitable[None]]
 
@@ -23,8 +24,8 @@ SCOPE_MARK = "gossipgroups.event_stream"
 class EventStreams:
     """Wraps an application, and keeps track of its open event streams."""
 
-    def __init__(self, app: Callable[[Any, Any, Send], Awaitable[None]]) -> None:
-        self._app = app
+    def __init__(self, app: Callable[[Any, Any, Send], Awaitable[None]], guard: StreamGuard) -> None:
+        self._app, self._guard = app, guard
         self._open: dict[TimeLimit, Any] = {}
         """The address of each open stream's client."""
         self._is_cutting = False
@@ -40,6 +41,7 @@ class EventStreams:
         """Run a request. If it is cut off, the server closes the connection in the middle of the body."""
         limit, request_task = TimeLimit(), asyncio.current_task()
         client = scope.get("client")  # before middleware for proxies replaces it
+        self._guard.cover_request()
 
         async def send_unless_cut(message: Any) -> None:
             if message["type"] == "http.response.start":
@@ -65,6 +67,7 @@ class EventStreams:
             self._open.pop(limit, None)
 
     def _add(self, limit: TimeLimit, client: Any) -> None:
+        self._guard.refresh()  # this request may have imported sse-starlette
         self._open[limit] = client
         if self._is_cutting:
             limit.set(0)
