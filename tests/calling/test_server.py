@@ -484,3 +484,20 @@ def test_application_in_place_of_a_config_is_refused():
 
     with pytest.raises(InvalidValue, match=r"pass uvicorn\.Config"):
         Server(app, get_coordinator("gossip://", "a"), GROUP)
+
+
+@simulated
+async def test_concurrency_limit_counts_requests_but_not_idle_connections(world, caplog):
+    async def statuses(client, count):
+        replies = await asyncio.gather(*(client.post("/reply/1") for _ in range(count)))
+        return sorted(reply.status_code for reply in replies)
+
+    async def program(coordinator):
+        async with client_of(httpx2, coordinator) as first, client_of(httpx2, coordinator) as second:
+            assert await statuses(first, 4) == [200] * 4
+            assert await statuses(second, 6) == [200] * 4 + [503] * 2
+            assert await statuses(first, 4) == [200] * 4
+
+    world.serve("a", config={"limit_concurrency": 4})
+    await world.call(program)
+    assert caplog.text.count("Exceeded concurrency limit") == 2
