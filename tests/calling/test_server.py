@@ -1,6 +1,7 @@
 """`Server` and `advertised`, in virtual time."""
 
 import asyncio
+import re
 import signal
 from contextlib import asynccontextmanager, suppress
 
@@ -501,3 +502,44 @@ async def test_concurrency_limit_counts_requests_but_not_idle_connections(world,
     world.serve("a", config={"limit_concurrency": 4})
     await world.call(program)
     assert caplog.text.count("Exceeded concurrency limit") == 2
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("given", "expected"),
+    [
+        ({"port": 18000}, [18000, 18000]),
+        ({"port": "18000"}, [18000, 18000]),
+        ({"port": 80}, [80, 80]),
+        ({"port": 0}, [80, 81]),
+        ({}, [80, 81]),
+    ],
+)
+@simulated
+async def test_given_port_is_published_in_each_run(world, given, expected, caplog):
+    async def program(coordinator):
+        server, published = Server(config_of(event_source), coordinator, GROUP, **given), []
+        for port in (80, 81):
+            server.config.port, server.should_exit = port, False
+            serving = asyncio.create_task(server.serve())
+            await asyncio.sleep(1)
+            published.append((await coordinator.get_member_capabilities(GROUP, "client"))["port"])
+            server.should_exit = True
+            await serving
+        return published
+
+    assert await world.call(program) == expected
+    assert "listens on" not in caplog.text
+
+
+@simulated
+async def test_mapped_port_that_leads_to_loopback_is_reported(world, caplog):
+    world.serve("a", config={"host": "127.0.0.1", "port": 80}, port=18000)
+    await trio.sleep(1)
+    assert re.search(r"listens on 127.0.0.1:80, but members will call it at \S+:18000", caplog.text)
+
+
+@pytest.mark.parametrize("port", [-1, 65536, "http", 80.5, True, [80]])
+def test_invalid_port_is_refused(port):
+    with pytest.raises(InvalidValue, match="'port' must be a number from 1 to 65535"):
+        Server(config_of(event_source), get_coordinator("gossip://", "a"), GROUP, port=port)
