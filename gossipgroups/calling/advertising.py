@@ -55,7 +55,7 @@ async def advertised(
         if has_joined:
             _leave_if_rejoined(coordinator, group, member_id)
         with shielded():
-            await _wait_for_callers(coordinator, group)
+            await wait_for_callers(coordinator, group)
 
 
 def _leave_if_rejoined(
@@ -67,7 +67,8 @@ def _leave_if_rejoined(
         latest_handle_of(coordinator).send(Operation(Leave(check_group(group), member, own=True)))
 
 
-async def _wait_for_callers(coordinator: Coordinator | BlockingCoordinator, group: Name) -> None:
+async def wait_for_callers(coordinator: Coordinator | BlockingCoordinator, group: Name) -> None:
+    """Wait until callers know of a change in the group, and their earlier requests have arrived."""
     # The coordinator may have stopped, and a peer that does not acknowledge must not use up the grace period.
     with suppress(GossipError, TimeoutError):
         async with TimeLimit(max(GRACE, default_drain_limit(coordinator) - GRACE)):

@@ -11,6 +11,7 @@ PAGE = (Path(__file__).parents[2] / "docs" / "api-calling.md").read_text("utf-8"
 FUNCTIONS = {name: getattr(calling, name) for name in calling.__all__ if name != "Connection"} | {
     "clients.call": calling.Clients.call,
     "clients.use": calling.Clients.use,
+    "server.finish_conversations": calling.Server.finish_conversations,
     "server.serve": calling.Server.serve,
     "server.update": calling.Server.update,
 }

@@ -1,0 +1,157 @@
+"""Finds out when a stopping server has finished the conversations that it holds in memory."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter, OrderedDict
+from collections.abc import Awaitable, Callable
+from inspect import isawaitable
+from typing import Any
+
+from gossipgroups.api.arguments import Name
+from gossipgroups.calling.loops import current_time
+from gossipgroups.calling.router import logger
+from gossipgroups.calling.sessions import find_session
+from gossipgroups.calling.uvicorn_internals import App
+
+IsDone = Callable[[], bool | Awaitable[bool]]
+"""Returns whether the application has no open conversation."""
+
+CHECK_INTERVAL = 0.25
+SESSION_IDLE_TIME = 30 * 60
+"""Seconds without a request after which a session counts as abandoned, as by default in the MCP SDK."""
+
+
+class Conversations:
+    """ASGI middleware that follows the open MCP sessions, and the requests that have no reply yet.
+
+    The headers of a reply must reach it as a list, because it reads them.
+    """
+
+    def __init__(self, app: App) -> None:
+        self._app = app
+        self.unanswered: set[object] = set()
+        """A token for each request whose reply has not begun."""
+        self._last_used: OrderedDict[str, float] = OrderedDict()
+        """The open sessions, in the order of their latest use."""
+        self._open_requests: Counter[str] = Counter()
+
+    def count_sessions(self) -> int:
+        """Return the number of sessions that were issued, and have neither ended nor been abandoned."""
+        self._forget_abandoned()
+        return len(self._last_used)
+
+    async def __call__(self, scope: Any, receive: Any, send: Any) -> None:
+        """Run a request."""
+        if scope["type"] != "http":
+            await self._app(scope, receive, send)
+        elif (session := find_session(scope["headers"])) is None:
+            await self._run_outside_session(scope, receive, send)
+        else:
+            await self._run_in_session(session, scope, receive, send)
+
+    async def _run_outside_session(self, scope: Any, receive: Any, send: Any) -> None:
+        async def notice_reply(message: Any) -> None:
+            if message["type"] == "http.response.start":
+                self.unanswered.discard(token)
+                if message["status"] < 400 and (issued := find_session(message["headers"])) is not None:
+                    self._forget_abandoned()
+                    self._mark_used(issued)
+            await send(message)
+
+        token = object()
+        self.unanswered.add(token)
+        try:
+            await self._app(scope, receive, notice_reply)
+        finally:
+            self.unanswered.discard(token)
+
+    async def _run_in_session(self, session: str, scope: Any, receive: Any, send: Any) -> None:
+        async def notice_end(message: Any) -> None:
+            # A client gives up its session even if the DELETE is refused, as the protocol lets a server do.
+            if message["type"] == "http.response.start" and (is_delete or message["status"] == 404):
+                self._last_used.pop(session, None)
+            await send(message)
+
+        is_delete = scope["method"] == "DELETE"
+        self._open_requests[session] += 1
+        try:
+            await self._app(scope, receive, notice_end)
+        finally:
+            self._open_requests[session] -= 1
+            if not self._open_requests[session]:
+                del self._open_requests[session]
+            if session in self._last_used:
+                self._mark_used(session)
+
+    def _mark_used(self, session: str) -> None:
+        self._last_used[session] = current_time()
+        self._last_used.move_to_end(session)
+
+    def _forget_abandoned(self) -> None:
+        while self._last_used:
+            session, last_used = next(iter(self._last_used.items()))
+            if current_time() - last_used < SESSION_IDLE_TIME:
+                return
+            if session in self._open_requests:
+                self._mark_used(session)
+            else:
+                del self._last_used[session]
+
+
+class ConversationWait:
+    """One wait for the end of a server's conversations."""
+
+    def __init__(self, conversations: Conversations, is_done: IsDone | None, group: Name) -> None:
+        self._conversations, self._is_done, self._group = conversations, is_done, group
+        self._obstacle = "its callers may not have heard of the stop"
+        self._has_logged_error = False
+
+    async def run(self) -> None:
+        """Return when no conversation is open. Call this once callers have stopped beginning new ones."""
+        # Later requests only continue conversations, and might never leave a gap.
+        may_begin_one = set(self._conversations.unanswered)
+        while await self._is_any_open(may_begin_one):  # noqa: ASYNC110  # the application has no event
+            await asyncio.sleep(CHECK_INTERVAL)
+
+    def warn_of_limit(self, seconds: float) -> None:
+        """Report that the limit has ended the wait."""
+        logger.warning(
+            "the server of group %(group_id)r leaves after %(seconds)g s, although %(reason)s; its open "
+            "conversations are lost, so end them sooner, or raise the timeout of finish_conversations",
+            group_id=self._group,
+            seconds=seconds,
+            reason=self._obstacle,
+        )
+
+    async def _is_any_open(self, may_begin_one: set[object]) -> bool:
+        if count := len(may_begin_one & self._conversations.unanswered):
+            self._obstacle = f"{count} requests from before the stop have no reply"
+            return True
+        if not await self._ask_application():
+            return True
+        count = self._conversations.count_sessions()
+        self._obstacle = f"{count} MCP sessions are open"
+        return count > 0
+
+    async def _ask_application(self) -> bool:
+        if self._is_done is None:
+            return True
+        self._obstacle = "is_done has not returned"
+        try:
+            result = self._is_done()
+            is_done = bool(await result if isawaitable(result) else result)
+        except Exception as error:  # to leave now could lose conversations
+            self._obstacle = f"is_done raised {error!r}"
+            if not self._has_logged_error:
+                self._has_logged_error = True
+                logger.exception(
+                    "is_done of the server of group %(group_id)r failed: %(error)s; the server keeps asking "
+                    "until its timeout",
+                    group_id=self._group,
+                    error=repr(error),
+                )
+            return False
+        if not is_done:
+            self._obstacle = "is_done returned false"
+        return is_done

@@ -1,0 +1,284 @@
+"""A `Server` that finishes its conversations before it leaves, in virtual time."""
+
+import asyncio
+import signal
+from contextlib import asynccontextmanager
+from itertools import count
+
+import httpx2
+import pytest
+import trio
+
+from gossipgroups import InvalidValue, LimitExceeded, get_coordinator
+from gossipgroups.calling import Server
+from gossipgroups.calling.choice import DRAINING
+from gossipgroups.calling.conversations import SESSION_IDLE_TIME, Conversations
+from gossipgroups.protocol.registers import MAX_CAPABILITIES
+from gossipgroups.testing import Constant, Line
+from tests.calling.world import GROUP, config_of, reply, simulated
+
+LEAVE_TIME = 2
+"""Seconds from the end of the conversations to the exit of an idle server."""
+
+
+def make_app():
+    """Answers /STATUS/SECONDS. A request without a session gets a new one, if its query asks for that."""
+    numbers = count(1)
+
+    async def app(scope, receive, send):
+        status, seconds = scope["path"][1:].split("/")
+        await asyncio.sleep(float(seconds))
+        issued = [(b"Mcp-Session-Id", b"%d" % next(numbers))] if scope["query_string"] else []
+        await reply(send, "done", int(status), iter(issued))
+
+    return app
+
+
+class Agent:
+    """A running server, and a client outside the group."""
+
+    def __init__(self, coordinator, server, http):
+        self.coordinator, self.server, self.http = coordinator, server, http
+        self.serving = asyncio.create_task(server.serve())
+
+    async def published(self):
+        return (await self.coordinator.get_members_with_capabilities(GROUP)).get("client")
+
+    async def exits_within(self, seconds):
+        await asyncio.wait([self.serving], timeout=seconds)
+        return self.serving.done()
+
+
+@asynccontextmanager
+async def agent_of(coordinator, is_done=None, limit=60, **config):
+    server = Server(config_of(make_app(), port=80, **config), coordinator, GROUP, skill="ocr")
+    server.finish_conversations(is_done, timeout=limit)
+    async with httpx2.AsyncClient(base_url="http://client", verify=False, timeout=None) as http:
+        agent = Agent(coordinator, server, http)
+        await asyncio.sleep(1)
+        yield agent
+        assert await agent.exits_within(LEAVE_TIME)
+        await agent.serving
+        assert await agent.published() is None
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("kind", ["plain", "async"])
+@simulated
+async def test_server_stays_as_a_draining_member_until_the_application_is_done(world, kind, caplog):
+    conversations = {"open"}
+
+    async def ask_store():
+        await asyncio.sleep(0.01)
+        return not conversations
+
+    async def program(coordinator):
+        is_done = ask_store if kind == "async" else lambda: not conversations
+        async with agent_of(coordinator, is_done) as agent:
+            assert await agent.published() == {"skill": "ocr", "port": 80}
+            signal.raise_signal(signal.SIGTERM)
+            assert not await agent.exits_within(12)  # longer than the limit for requests
+            await agent.server.update(load=1)
+            assert await agent.published() == {"skill": "ocr", "port": 80, "load": 1, DRAINING: True}
+            slow = asyncio.create_task(agent.http.post("/200/7"))  # that limit counts from the leave
+            conversations.clear()
+            assert (await slow).is_success
+
+    await world.call(program)
+    assert "WARNING" not in caplog.text
+
+
+@simulated
+async def test_application_is_asked_once_the_requests_on_their_way_are_answered(world):
+    asked = []
+
+    async def program(coordinator):
+        async with agent_of(coordinator, lambda: asked.append(1) or True) as agent:
+            agent.server.should_exit = True
+            await asyncio.sleep(0.9)  # this request was on its way
+            late = asyncio.create_task(agent.http.post("/200/5"))
+            await asyncio.sleep(4.5)
+            assert not asked
+            await late
+
+    await world.call(program)
+    assert asked
+
+
+@simulated
+async def test_application_is_asked_a_second_after_a_distant_caller_has_heard(world):
+    heard, asked = [], []
+
+    async def caller(coordinator):
+        async for view in coordinator.views(GROUP):
+            if DRAINING in view.capabilities.get("client", ()):
+                heard.append(trio.current_time())
+
+    async def program(coordinator):
+        async with agent_of(coordinator, lambda: asked.append(trio.current_time()) or True) as agent:
+            agent.server.should_exit = True
+            await agent.exits_within(10)
+
+    world.network.line = Line(latency=Constant(0.05))
+    world.start("a", caller)
+    await world.call(program)
+    assert asked[0] >= heard[0] + 1
+
+
+@simulated
+async def test_requests_that_continue_conversations_do_not_prolong_the_wait(world):
+    async def program(coordinator):
+        async with agent_of(coordinator) as agent:
+            agent.server.should_exit = True
+            await asyncio.sleep(0.5)
+            requests = []
+            while await agent.published():
+                requests.append(asyncio.create_task(agent.http.post("/200/1")))
+                await asyncio.sleep(0.4)
+            assert len(requests) < 8
+            await asyncio.gather(*requests)
+
+    await world.call(program)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("method", "status"), [("DELETE", 200), ("DELETE", 405), ("POST", 404)])
+@simulated
+async def test_server_stays_until_its_last_mcp_session_ends(world, method, status):
+    async def program(coordinator):
+        async with agent_of(coordinator, lambda: True) as agent:
+            sessions = [(await agent.http.post("/200/0?new")).headers["mcp-session-id"] for _ in range(2)]
+            await agent.http.post("/400/0?new")  # a refused start opens none
+            agent.server.should_exit = True
+            for session in sessions:
+                await agent.http.post("/500/0", headers={"mcp-session-id": session})
+                assert not await agent.exits_within(5)
+                await agent.http.request(method, f"/{status}/0", headers={"mcp-session-id": session})
+
+    await world.call(program)
+
+
+async def test_session_without_requests_is_forgotten(autojump_clock, nursery):
+    async def app(scope, receive, send):
+        await reply(send, "", headers=[(b"mcp-session-id", scope["path"])])
+        if scope["method"] == "GET":
+            await trio.sleep_forever()
+
+    async def ignore(message):
+        pass
+
+    async def request(method, name, *, is_new=False):
+        headers = [] if is_new else [(b"mcp-session-id", name)]
+        scope = {"type": "http", "method": method, "path": name, "headers": headers}
+        await conversations(scope, None, ignore)
+
+    conversations = Conversations(app)
+    for name in (b"listening", b"used", b"abandoned"):
+        await request("POST", name, is_new=True)
+    nursery.start_soon(request, "GET", b"listening")
+    await trio.sleep(SESSION_IDLE_TIME - 1)
+    await request("POST", b"used")
+    assert conversations.count_sessions() == 3
+    await trio.sleep(2)
+    assert conversations.count_sessions() == 2
+    await trio.sleep(SESSION_IDLE_TIME)
+    assert conversations.count_sessions() == 1
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("is_done", "path", "reason"),
+    [
+        (lambda: False, "/200/0", "is_done returned false"),
+        (lambda: 1 / 0, "/200/0", "is_done raised ZeroDivisionError"),
+        (lambda: asyncio.Event().wait(), "/200/0", "is_done has not returned"),
+        (None, "/200/0?new", "1 MCP sessions are open"),
+        (None, "/200/6", "1 requests from before the stop have no reply"),
+    ],
+)
+@simulated
+async def test_limit_ends_the_wait_with_a_warning_that_gives_the_cause(world, caplog, is_done, path, reason):
+    async def program(coordinator):
+        async with agent_of(coordinator, is_done, limit="5s") as agent:
+            request = asyncio.create_task(agent.http.post(path))
+            agent.server.should_exit = True
+            await asyncio.sleep(4.9)
+            assert await agent.published()
+        await request
+
+    await world.call(program)
+    assert caplog.text.count(f"leaves after 5 s, although {reason}") == 1
+    assert caplog.text.count("Traceback") == reason.count("raised")
+
+
+@pytest.mark.parametrize("end", ["second Ctrl-C", "cancellation"])
+@simulated
+async def test_impatient_stop_skips_the_conversations(world, end, caplog):
+    async def program(coordinator):
+        server = Server(config_of(make_app()), coordinator, GROUP)
+        server.finish_conversations(asyncio.Event().wait, timeout=60)
+        agent, tasks = Agent(coordinator, server, None), asyncio.all_tasks()
+        await asyncio.sleep(1)
+        signal.raise_signal(signal.SIGINT)
+        assert not await agent.exits_within(3)
+        if end == "cancellation":
+            agent.serving.cancel()
+        else:
+            signal.raise_signal(signal.SIGINT)
+        assert await agent.exits_within(LEAVE_TIME)
+        assert await agent.published() is None
+        assert asyncio.all_tasks() <= tasks
+
+    await world.call(program)
+    assert "WARNING" not in caplog.text
+
+
+@simulated
+async def test_server_that_nobody_can_call_does_not_wait(world):
+    async def program(coordinator):
+        async with agent_of(coordinator) as holder:
+            duplicate = Server(config_of(make_app()), coordinator, GROUP)
+            duplicate.finish_conversations(lambda: False, timeout=60)
+            refused = Agent(coordinator, duplicate, None)
+            assert await refused.exits_within(LEAVE_TIME)
+            assert refused.serving.exception()
+            assert DRAINING not in await holder.published()
+            holder.server.should_exit = True
+            await holder.exits_within(2)
+
+    await world.call(program)
+
+
+@simulated
+async def test_request_limit_begins_the_wait_and_the_next_run_is_not_draining(world, caplog):
+    async def program(coordinator):
+        async with agent_of(coordinator, lambda: False, limit=3, limit_max_requests=1) as agent:
+            await agent.http.post("/200/0")
+            await asyncio.sleep(2.5)
+            assert DRAINING in await agent.published()
+        agent.server.should_exit, agent.server.server_state.total_requests = False, 0
+        again = Agent(coordinator, agent.server, None)
+        await asyncio.sleep(1)
+        assert await again.published() == {"skill": "ocr", "port": 80}
+        again.serving.cancel()
+        await again.exits_within(LEAVE_TIME)
+
+    caplog.set_level("INFO", "uvicorn.error")
+    await world.call(program)
+    assert caplog.text.count("Maximum request limit") == 1
+
+
+def test_invalid_arguments_are_refused_and_room_is_kept_for_the_capability():
+    server = Server(config_of(make_app()), get_coordinator("gossip://", "a"), GROUP)
+    with pytest.raises(InvalidValue, match="'is_done' must be a function"):
+        server.finish_conversations(True, timeout=60)
+    with pytest.raises(InvalidValue, match="'timeout' must be a number of seconds above 0"):
+        server.finish_conversations(timeout=0)
+    nearly_full = bytes(MAX_CAPABILITIES - len(DRAINING))
+    server.update(data=nearly_full)
+    with pytest.raises(LimitExceeded):
+        server.finish_conversations(timeout=60)
+    server.update(data=b"")
+    server.finish_conversations(timeout=60)
+    with pytest.raises(LimitExceeded):
+        server.update(data=nearly_full)
