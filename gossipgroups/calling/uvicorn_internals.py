@@ -35,6 +35,7 @@ def check_attributes(server: uvicorn.Server) -> None:
     """Raise `InvalidValue` before a server's startup, instead of failing in its stop."""
     try:
         attrgetter(*SERVER_NAMES)(server)
+        attrgetter("LifespanOff")(import_module("uvicorn.lifespan.off"))
         protocol = import_module("uvicorn.protocols.http.h11_impl").H11Protocol
         sample = protocol(config=server.config, server_state=server.server_state, app_state={})
         attrgetter(*CONNECTION_NAMES)(sample)
@@ -53,6 +54,12 @@ def add_middleware(server: uvicorn.Server, wrap: Callable[[App], App]) -> None:
     """Give a starting server a configuration of its own, whose requests pass through `wrap`'s result."""
     server.config = copy(server.config)  # another server may use the caller's object
     server.config.loaded_app = wrap(server.config.loaded_app)
+
+
+def replace_lifespan(server: uvicorn.Server, state: dict[str, Any]) -> None:
+    """Make a starting server skip the application's lifespan, and give `state` to its requests."""
+    server.lifespan = import_module("uvicorn.lifespan.off").LifespanOff(server.config)
+    server.lifespan.state = state
 
 
 def has_lame_duck_period(server: uvicorn.Server) -> bool:

@@ -12,6 +12,7 @@ FUNCTIONS = {name: getattr(calling, name) for name in calling.__all__ if name !=
     "clients.call": calling.Clients.call,
     "clients.use": calling.Clients.use,
     "server.finish_conversations": calling.Server.finish_conversations,
+    "server.in_lifespan": calling.Server.in_lifespan,
     "server.serve": calling.Server.serve,
     "server.update": calling.Server.update,
 }

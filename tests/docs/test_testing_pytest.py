@@ -1,4 +1,4 @@
-"""Runs the page on ordinary tests as a project of its own, with the FastAPI recipe."""
+"""Runs the page on ordinary tests as a project of its own, with the FastAPI recipes."""
 
 import os
 import shutil
@@ -32,8 +32,10 @@ def test_cluster_is_new(cluster, earlier_clusters, repetition):
 def test_tests_pass_in_parallel_and_ignore_the_environment(tmp_path, own_runtime_directory):
     for block in blocks_of(ROOT / "docs" / "testing-pytest.md"):
         (tmp_path / block.code.split()[1]).write_text(block.code, "utf-8")
-    recipe = next(block for block in blocks_of(ROOT / "docs" / "servers.md") if block.language == "python")
-    (tmp_path / "service.py").write_text(recipe.code, "utf-8")
+    for block in blocks_of(ROOT / "docs" / "servers.md"):
+        if block.code.startswith(("# service.py", "# agent.py")):
+            (tmp_path / block.code.split()[1]).write_text(block.code, "utf-8")
+    shutil.copy(tmp_path / "test_service.py", tmp_path / "test_service_again.py")  # a second lifespan
     (tmp_path / "test_bystander.py").write_text(BYSTANDER, "utf-8")
     shutil.copy(ROOT / "tests" / "servers" / "reminders.py", tmp_path)
     environment = {
@@ -53,4 +55,4 @@ def test_tests_pass_in_parallel_and_ignore_the_environment(tmp_path, own_runtime
         timeout=2 * LIMIT,
         check=False,
     )
-    assert (result.returncode, "8 passed" in result.stdout) == (0, True), result.stdout + result.stderr
+    assert (result.returncode, "12 passed" in result.stdout) == (0, True), result.stdout + result.stderr

@@ -1,0 +1,63 @@
+"""Runs a server during the lifespan of an application that another server, its host, runs."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import threading
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+
+import uvicorn
+
+from gossipgroups.api.arguments import Name
+from gossipgroups.calling.advertising import START_CHECK_INTERVAL
+from gossipgroups.calling.router import logger
+from gossipgroups.errors import InvalidValue
+
+
+@asynccontextmanager
+async def serving(
+    server: uvicorn.Server, group: Name, is_ready: Callable[[], bool], was_signalled: Callable[[], bool]
+) -> AsyncIterator[None]:
+    """Serve during the block, which begins once the server `is_ready`. Raises the errors of `serve`."""
+
+    def stop_host(task: asyncio.Task[None]) -> None:
+        """Without its server, the worker would look healthy, and get no calls."""
+        if task.cancelled() or was_signalled():  # the server has passed the signal on
+            return
+        if (error := task.exception()) is not None:
+            logger.error(
+                "the server of group %(group_id)r has failed, so its worker stops: %(error)s",
+                group_id=group,
+                error=error,
+            )
+        # Without a handler, as in a test, the signal would kill the process.
+        is_main_thread = threading.current_thread() is threading.main_thread()
+        if is_main_thread and callable(signal.getsignal(signal.SIGTERM)):
+            signal.raise_signal(signal.SIGTERM)
+
+    server.started = server.should_exit = server.force_exit = False  # an earlier lifespan may have used it
+    task = asyncio.create_task(_serve(server, group))
+    try:
+        while not task.done() and not is_ready():
+            await asyncio.wait([task], timeout=START_CHECK_INTERVAL)
+        if task.done():
+            task.result()
+        task.add_done_callback(stop_host)
+        yield
+    finally:
+        task.remove_done_callback(stop_host)
+        server.should_exit = True
+        await task
+
+
+async def _serve(server: uvicorn.Server, group: Name) -> None:
+    try:
+        await server.serve()
+    except SystemExit as error:  # it would end the host's event loop, without the lifespan's cleanup
+        raise InvalidValue(
+            f"cannot start the server of group {group!r} on {server.config.host}, port {server.config.port}: "
+            f"{error.__context__ or 'see the log of uvicorn'}; each worker needs a port of its own, so pass "
+            "port=0 to uvicorn.Config"
+        ) from error

@@ -1,0 +1,149 @@
+"""A `Server` in the lifespan of a plain uvicorn server, in virtual time. tests/servers has real ones."""
+
+import asyncio
+import signal
+from contextlib import asynccontextmanager, suppress
+
+import httpx2
+import pytest
+import uvicorn
+from sse_starlette.sse import AppStatus
+from starlette.applications import Starlette
+from starlette.responses import PlainTextResponse
+from starlette.routing import Route
+
+from gossipgroups import InvalidValue, MemberAlreadyJoined, get_coordinator
+from gossipgroups.calling import Server
+from tests.calling.world import GROUP, URL, client_of, config_of, simulated
+
+
+@pytest.fixture(autouse=True)
+def _restore_flag(monkeypatch):
+    monkeypatch.setattr(AppStatus, "should_exit", False)
+
+
+class Worker:
+    """An application whose lifespan runs a `Server`, and the plain server that runs that lifespan."""
+
+    def __init__(self, coordinator, member_id=None, port=0):
+        async def greet(request):
+            await asyncio.sleep(float(request.query_params.get("seconds", 0)))
+            return PlainTextResponse(request.state.greeting)
+
+        self.app = Starlette(routes=[Route("/", greet)], lifespan=self._lifespan)
+        self.server = Server(config_of(self.app, port=port, lifespan="auto"), coordinator, GROUP, member_id)
+        self.host = uvicorn.Server(config_of(self.app, port=80, lifespan="on"))
+        self.stages, self.signals = [], []
+
+    @asynccontextmanager
+    async def _lifespan(self, app):
+        state = {"greeting": "hello"}
+        self.stages.append("started")
+        try:
+            async with self.server.in_lifespan(state):
+                yield state
+        except Exception as error:
+            self.stages.append(error)
+            raise
+        self.stages.append("ended")
+
+    async def run(self):
+        signal.signal(signal.SIGTERM, lambda number, _: self.signals.append(number))
+        with suppress(SystemExit):  # after a failed startup
+            await self.host.serve()
+
+
+@pytest.mark.parametrize("stop", ["signal", "host", "server"])
+@simulated
+async def test_either_server_stops_the_other_and_the_open_call_finishes(world, stop):
+    async def program(coordinator):
+        worker = Worker(coordinator)
+        running = asyncio.create_task(worker.run())
+        async with client_of(httpx2, coordinator) as client:
+            call = asyncio.create_task(client.get("/?seconds=4"))
+            await asyncio.sleep(1)
+            if stop == "signal":
+                signal.raise_signal(signal.SIGTERM)
+            else:
+                getattr(worker, stop).should_exit = True
+            await asyncio.sleep(1)
+            assert not await coordinator.get_members(GROUP)
+            assert (await call).text == "hello"
+        await running
+        assert worker.stages == ["started", "ended"]
+        assert worker.signals == ([] if stop == "host" else [signal.SIGTERM])
+
+    await world.call(program)
+
+
+@simulated
+async def test_ctrl_c_that_a_supervisor_follows_with_sigterm_is_no_forced_exit(world):
+    async def program(coordinator):
+        signal.signal(signal.SIGINT, lambda *_: None)
+        worker = Worker(coordinator)
+        running = asyncio.create_task(worker.run())
+        await asyncio.sleep(1)
+        signal.raise_signal(signal.SIGINT)
+        signal.raise_signal(signal.SIGTERM)
+        await running
+        return worker.stages
+
+    assert await world.call(program) == ["started", "ended"]
+
+
+@simulated
+async def test_refused_join_fails_the_startup(world):
+    async def program(coordinator):
+        worker = Worker(coordinator, "billing")
+        await worker.run()
+        assert not worker.host.started
+        assert isinstance(worker.stages[-1], MemberAlreadyJoined)
+
+    world.serve("a", member_id="billing")
+    await world.call(program)
+
+
+@simulated
+async def test_join_that_is_refused_after_the_startup_stops_the_worker(world, caplog):
+    async def program():
+        async with get_coordinator(URL, "client", on_ready=lambda coordinator: None) as coordinator:
+            worker = Worker(coordinator, "billing")
+            running = asyncio.create_task(worker.run())
+            await asyncio.sleep(2)
+            assert worker.host.started
+            world.network.heal()
+            await running
+            assert isinstance(worker.stages[-1], MemberAlreadyJoined)
+
+    world.serve("a", member_id="billing")
+    world.network.partition(["client"])
+    await world.network.run_asyncio("client", program)
+    assert "has failed, so its worker stops" in caplog.text
+
+
+@simulated
+async def test_port_that_is_in_use_is_an_error_with_the_fix(world):
+    async def program(coordinator):
+        async with Worker(coordinator, "first", port=81).server.in_lifespan():
+            with pytest.raises(InvalidValue, match=r"port 81: .*in use.*pass port=0"):
+                async with Worker(coordinator, "second", port=81).server.in_lifespan():
+                    pass
+
+    await world.call(program)
+
+
+@simulated
+async def test_server_can_run_in_one_lifespan_after_another(world):
+    async def program(coordinator):
+        server = Worker(coordinator).server
+        async with client_of(httpx2, coordinator) as client:
+            for greeting in ("first", "second"):
+                async with server.in_lifespan({"greeting": greeting}):
+                    assert await coordinator.get_members(GROUP) == {"client"}
+                    assert (await client.get("/")).text == greeting
+                assert not await coordinator.get_members(GROUP)
+        with pytest.raises(InvalidValue, match="'state' must be the dict"):
+            async with server.in_lifespan(server):
+                pass
+
+    await world.call(program)

@@ -1,0 +1,130 @@
+"""Calls the recipe "Workers that other members call" in the real servers, through a restart."""
+
+import signal
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+
+import httpx2
+import pytest
+
+from gossipgroups.calling import GroupTransport
+from tests.servers.test_recipes import RECIPES, gunicorn, needs, site  # noqa: F401 - a fixture
+from tests.support.waiting import LIMIT
+
+# ruff: noqa: F811 - the fixture's name is a parameter
+
+pytestmark = [pytest.mark.long, pytest.mark.skipif(sys.platform == "win32", reason="the servers need fork")]
+
+CALLERS = 3
+GROUP = "agents"
+SERVER = 'Server(config, coordinator, "agents")'
+ROUTES = """
+import asyncio, os, pathlib
+
+@app.post("/work")
+async def work(request: Request):
+    await asyncio.sleep(0.2)  # so that calls are open at the signal
+    return {"name": request.state.name, "pid": os.getpid()}
+
+def finishing(server):
+    server.finish_conversations(pathlib.Path("done").exists, timeout=600)
+    return server
+"""
+
+
+def write_agent(site, server=SERVER):
+    """Save the recipe with more routes. The test's nodes are on loopback, so its port can be too."""
+    recipe = RECIPES["agent.py"]
+    assert SERVER in recipe
+    site.write("agent.py", recipe.replace(SERVER, server).replace("0.0.0.0", "127.0.0.1") + ROUTES)
+
+
+def command_of(site, way):
+    needs("fastapi", "uvicorn", *(["gunicorn", "uvicorn_worker"] if way == "gunicorn" else []))
+    if way == "gunicorn":
+        return gunicorn(site, "--worker-class uvicorn_worker.UvicornWorker agent:app")
+    options = {"single": "", "workers": "--workers 2", "reload": "--reload"}[way]
+    site.env["UVICORN_TIMEOUT_WORKER_HEALTHCHECK"] = f"{LIMIT:g}"  # older releases lack the option
+    return f"uvicorn agent:app --port {site.port} --no-access-log {options}"
+
+
+def members_of(site):
+    return site.peer.get_members_with_capabilities(GROUP).get(LIMIT)
+
+
+@contextmanager
+def calling(site):
+    """Yield the growing list of members that have replied. The exit raises the first failure."""
+    repliers, stop = [], threading.Event()
+
+    def keep_calling():
+        while not stop.is_set():
+            reply = http.post(f"http://{GROUP}/work").raise_for_status()  # a POST is never repeated
+            member = reply.extensions["member_id"]
+            assert member == reply.json()["name"]
+            assert member.endswith(f"-{reply.json()['pid']}")
+            repliers.append(member)
+
+    transport = GroupTransport(site.peer, GROUP)
+    with httpx2.Client(transport=transport, timeout=LIMIT) as http, ThreadPoolExecutor(CALLERS) as threads:
+        callers = [threads.submit(keep_calling) for _ in range(CALLERS)]
+        try:
+            yield repliers
+        finally:
+            stop.set()
+            for caller in callers:
+                caller.result()
+
+
+def stop(site, number=signal.SIGTERM):
+    site.server.send_signal(number)
+    site.server.wait(LIMIT)
+    assert not members_of(site)
+    assert "Traceback" not in site.log
+    assert site.log.count("Application shutdown complete") == site.log.count("Application startup complete")
+
+
+@pytest.mark.parametrize(("way", "workers"), [("single", 1), ("workers", 2), ("reload", 1), ("gunicorn", 2)])
+def test_restart_loses_no_call_and_the_member_is_the_worker_that_replied(site, way, workers):
+    command = command_of(site, way)
+    write_agent(site)
+    site.peer.create_group(GROUP).get(LIMIT)
+    site.launch(command, [])
+    with calling(site) as repliers:
+        site.wait(lambda: len(set(repliers)) == site.log.count("startup complete") == workers)
+        old = set(repliers)
+        if way == "single":
+            stop(site)
+            site.launch(command, [])
+        elif way == "reload":  # the reloader misses changes before its first scan
+            site.wait(lambda: "Reloading" in site.log or (site.directory / "agent.py").touch())
+        else:
+            site.hang_up()
+        site.wait(lambda: len(set(repliers) - old) >= workers and old.isdisjoint(members_of(site)))
+    print(f"{way}: none of {len(repliers)} calls failed")
+    stop(site)
+
+
+def test_worker_finishes_its_conversations(site):
+    write_agent(site, f"finishing({SERVER})")
+    site.peer.create_group(GROUP).get(LIMIT)
+    site.launch(command_of(site, "single"), [])
+    site.wait(lambda: "startup complete" in site.log)
+    site.server.terminate()
+    site.wait(lambda: any("gossipgroups.draining" in each for each in members_of(site).values()))
+    (capabilities,) = members_of(site).values()
+    assert httpx2.post(f"http://127.0.0.1:{capabilities['port']}/work", trust_env=False).is_success
+    site.write("done", "")
+    site.server.wait(LIMIT)
+    assert "Application shutdown complete" in site.log
+
+
+@pytest.mark.parametrize("way", ["single", "gunicorn"])
+def test_refused_join_stops_the_worker(site, way):
+    write_agent(site, 'Server(config, coordinator, "agents", "billing")')
+    site.peer.join_group(GROUP, member_id="billing", create=True).get(LIMIT)
+    site.launch(command_of(site, way), [])
+    assert site.server.wait(LIMIT) != 0
+    assert "MemberAlreadyJoined" in site.log
