@@ -8,8 +8,14 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Any
 
-from gossipgroups.calling import uvicorn_internals as internals
 from gossipgroups.calling.event_streams import SCOPE_MARK
+from gossipgroups.calling.uvicorn_internals import (
+    client_of,
+    exempt_from_shutdown,
+    scope_of,
+    transport_of,
+    wake_sender,
+)
 from gossipgroups.transport.network import KERNEL, current_network
 
 CLOSE_NOTIFY_SIZE = 31
@@ -30,11 +36,11 @@ class Stream:
         self.connection = connection
         self._socket: Any = None
         with suppress(AttributeError):  # already closed twice, so asyncio ends it within 30 s
-            self._socket = internals.transport_of(connection).get_extra_info("socket")
+            self._socket = transport_of(connection).get_extra_info("socket")
 
     def abort(self) -> None:
         """Drop the connection, and wake a task that waits to send, which older uvicorns leave waiting."""
-        transport = internals.transport_of(self.connection)
+        transport = transport_of(self.connection)
         try:
             _, high_water = transport.get_write_buffer_limits()
         except AttributeError:
@@ -43,7 +49,7 @@ class Stream:
         is_paused = transport.get_write_buffer_size() > high_water
         transport.abort()
         if is_paused:
-            internals.wake_sender(self.connection)
+            wake_sender(self.connection)
 
     def _shut_down_socket(self) -> None:
         if self._socket is not None:
@@ -62,7 +68,7 @@ def finish_tls_closes(connections: Iterable[Any]) -> None:
         if is_websocket(connection):
             # A client may still answer unread messages, so leave this connection to the stop's time limit.
             continue
-        transport = internals.transport_of(connection)
+        transport = transport_of(connection)
         with suppress(AttributeError, OSError):  # closed twice, or already gone
             if transport.get_extra_info("sslcontext") is None:
                 continue
@@ -70,7 +76,7 @@ def finish_tls_closes(connections: Iterable[Any]) -> None:
                 _end_input(transport.get_extra_info("socket"))
             else:
                 # uvicorn would only close it again, and then its buffer could no longer be measured.
-                internals.exempt_from_shutdown(connection)
+                exempt_from_shutdown(connection)
 
 
 def _has_delivered_all(transport: Any) -> bool:
@@ -102,15 +108,15 @@ def _end_input(transport_socket: Any) -> None:
 
 def is_closing(connection: Any) -> bool:
     """Return whether a connection was closed, although it may still have data to send."""
-    return bool(internals.transport_of(connection).is_closing())
+    return bool(transport_of(connection).is_closing())
 
 
 def is_websocket(connection: object) -> bool:
     """Judge by the ASGI scope, because the configured protocol may be a factory instead of a class."""
-    return internals.scope_of(connection).get("type") == "websocket"
+    return scope_of(connection).get("type") == "websocket"
 
 
 def carries_events(connection: object, event_clients: set[Any]) -> bool:
     """Return whether a connection is from one of these clients, or its latest reply is an event stream."""
-    has_open_stream = internals.client_of(connection) in event_clients
-    return has_open_stream or SCOPE_MARK in internals.scope_of(connection)
+    has_open_stream = client_of(connection) in event_clients
+    return has_open_stream or SCOPE_MARK in scope_of(connection)

@@ -11,7 +11,6 @@ from typing import Any
 import uvicorn
 
 from gossipgroups.api.arguments import Name
-from gossipgroups.calling import uvicorn_internals as internals
 from gossipgroups.calling.advertising import GRACE
 from gossipgroups.calling.loops import current_time
 from gossipgroups.calling.router import logger
@@ -23,6 +22,14 @@ from gossipgroups.calling.server_connections import (
     is_websocket,
 )
 from gossipgroups.calling.sessions import SessionPosts
+from gossipgroups.calling.uvicorn_internals import (
+    close_after_request,
+    connections_of,
+    count_requests,
+    has_lame_duck_period,
+    listening_sockets,
+    stop_listening,
+)
 
 MIN_DRAIN = 2 * GRACE
 """Seconds. A shorter limit would close the port before callers have heard of the leave."""
@@ -37,7 +44,7 @@ class Stop:
 
     def __init__(self, server: uvicorn.Server, group: Name, default_limit: float) -> None:
         self._server, self._group = server, group
-        self._connections = internals.connections_of(server)
+        self._connections = connections_of(server)
         configured = server.config.timeout_graceful_shutdown
         self._limit = max(MIN_DRAIN, default_limit if configured is None else configured)
         self._deadline = current_time() + self._limit
@@ -50,13 +57,13 @@ class Stop:
     async def drain(self, session_posts: SessionPosts) -> None:
         """Wait for the open requests, because uvicorn's shutdown closes WebSockets at once."""
         server = self._server
-        may_close_early = not internals.has_lame_duck_period(server)
-        while internals.count_requests(server) and self.may_wait:
+        may_close_early = not has_lame_duck_period(server)
+        while count_requests(server) and self.may_wait:
             if may_close_early and not session_posts.count:
                 self._refuse_new_requests()
                 may_close_early = False
             await asyncio.sleep(DRAIN_CHECK_INTERVAL)
-        if count := internals.count_requests(server):
+        if count := count_requests(server):
             self._warn_of_overrun(count, "open requests")
         if server.config.timeout_graceful_shutdown is not None:  # or uvicorn would wait as long again
             server.config.timeout_graceful_shutdown = max(1, ceil(self._deadline - current_time()))
@@ -80,11 +87,11 @@ class Stop:
 
     def _refuse_new_requests(self) -> None:
         """Clients outside the group would otherwise prolong the stop, and be cut off at its limit."""
-        internals.stop_listening(self._server)
+        stop_listening(self._server)
         for connection in list(self._connections):
             # `Stream` explains the harm of a second close.
             if not is_websocket(connection) and not is_closing(connection):
-                internals.close_after_request(connection)
+                close_after_request(connection)
 
     async def _keep_finishing_tls_closes(self) -> None:
         """Catch the connections that close, or empty their buffers, during uvicorn's shutdown."""
@@ -104,7 +111,7 @@ class Stop:
         while True:
             # Judged before the pause, or a connection whose request has only just ended would be reported.
             # In a lame duck period, the server still listens, and idle connections are normal.
-            is_serving = internals.count_requests(self._server) or internals.listening_sockets(self._server)
+            is_serving = count_requests(self._server) or listening_sockets(self._server)
             await asyncio.sleep(FLUSH_TIME)
             if self._connections and not is_serving and not has_warned:
                 self._warn_of_overrun(len(self._connections), "connections with unread data")

@@ -112,7 +112,9 @@ async def test_application_is_asked_a_second_after_a_distant_caller_has_heard(wo
     async def caller(coordinator):
         async for view in coordinator.views(GROUP):
             if DRAINING in view.capabilities.get("client", ()):
-                heard.append(trio.current_time())
+                break
+        heard.append(trio.current_time())
+        await asyncio.Event().wait()
 
     async def program(coordinator):
         async with agent_of(coordinator, lambda: asked.append(trio.current_time()) or True) as agent:

@@ -31,7 +31,7 @@ def test_update_that_is_delayed_does_not_overwrite_a_later_one(monkeypatch):
         server = Server(config_of(event_source, host="127.0.0.1"), coordinator, GROUP)
         serving = threads.submit(asyncio.run, server.serve())
         try:
-            wait_until(lambda: server._is_member)
+            wait_until(lambda: server._server_member.has_joined)
             send = coordinator._update
             monkeypatch.setattr(coordinator, "_update", delay_first)
             first = threads.submit(server.update, load=1)

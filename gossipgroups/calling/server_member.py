@@ -1,0 +1,101 @@
+"""The member that stands for a server: its join, and the capabilities that it publishes."""
+
+from __future__ import annotations
+
+import asyncio
+from threading import RLock
+from typing import Any
+
+from gossipgroups.api.arguments import Name
+from gossipgroups.blocking import BlockingCoordinator, Request
+from gossipgroups.calling.advertising import START_CHECK_INTERVAL, advertised, wait_for_callers
+from gossipgroups.calling.choice import DRAINING, port_of
+from gossipgroups.calling.server_address import bound_address, check_port, warn_if_unreachable
+from gossipgroups.errors import CoordinatorClosed, GroupNotCreated, MemberNotJoined
+from gossipgroups.protocol.ids import Address
+from gossipgroups.protocol.registers import encode_capabilities
+from gossipgroups.reactor.futures import Future
+
+
+class ServerMember:
+    """Lasts as long as its server, and joins once in each run. Any thread may call the plain methods."""
+
+    def __init__(
+        self,
+        coordinator: BlockingCoordinator,
+        group: Name,
+        member_id: Name | None,
+        capabilities: dict[str, Any],
+    ) -> None:
+        self._coordinator, self._group, self._member_id = coordinator, group, member_id
+        self.capabilities = capabilities
+        self.has_joined = False
+        self._given_port = check_port(capabilities)
+        self._may_drain = self._is_draining = False
+        self._lock = RLock()
+        """Held from reading the capabilities until they are queued, so that the latest are sent last."""
+
+    def update(self, changes: dict[str, Any]) -> Request[None]:
+        """Change some capabilities. Raises `InvalidValue` or `LimitExceeded`, and then changes nothing."""
+        with self._lock:
+            encode_capabilities(_marked(self.capabilities | changes, is_draining=self._may_drain))
+            self.capabilities.update(changes)
+            if "port" in changes:
+                self._given_port = port_of(changes)
+            return self._publish()
+
+    def keep_room_for_drain(self) -> None:
+        """Count the capability of a drain towards the size limit, because a stop could not make room."""
+        with self._lock:
+            encode_capabilities(_marked(self.capabilities, is_draining=True))
+            self._may_drain = True
+
+    async def stay_joined(self, listeners: list[Any]) -> None:
+        """Be a member until this is cancelled, and then leave as `advertised` does."""
+        with self._lock:
+            self._is_draining = False
+            port = self.capabilities["port"] = self._given_port or bound_address(listeners[0]).port
+            joined_with = dict(self.capabilities)
+        async with advertised(self._coordinator, self._group, joined_with, self._member_id):
+            self.has_joined = True
+            try:
+                if self.capabilities != joined_with:
+                    _ = self._publish()
+                address = Address(self._coordinator.node.address.host, port)
+                warn_if_unreachable(listeners, address, self._group)
+                await asyncio.Event().wait()
+            finally:
+                self.has_joined = False
+
+    async def announce_drain(self) -> None:
+        """Tell callers to begin no conversation here, and wait until their earlier requests have arrived."""
+        while not self.has_joined:  # noqa: ASYNC110  # callers may know of a join that has not converged
+            await asyncio.sleep(START_CHECK_INTERVAL)
+        self._is_draining = True
+        _ = self._publish()
+        await wait_for_callers(self._coordinator, self._group)
+
+    def _publish(self) -> Request[None]:
+        """Send the capabilities. That the member is gone is no error, because it can go at any moment."""
+        published: Future[None] = Future()
+        with self._lock:
+            if not self.has_joined:
+                published.set_result(None)
+                return Request(published)
+            capabilities = _marked(self.capabilities, is_draining=self._is_draining)
+            converged = self._coordinator._update(self._group, capabilities, self._member_id).converged
+
+        def pass_on() -> None:
+            error = converged.error
+            if error is None or isinstance(error, CoordinatorClosed | GroupNotCreated | MemberNotJoined):
+                published.set_result(None)
+            else:
+                published.set_exception(error)
+
+        converged.call_when_done(pass_on)
+        return Request(published)
+
+
+def _marked(capabilities: dict[str, Any], *, is_draining: bool) -> dict[str, Any]:
+    """Return a copy of the capabilities, with that of a drain if needed."""
+    return {**capabilities, DRAINING: True} if is_draining else dict(capabilities)
