@@ -22,6 +22,7 @@ MAY_BE_ZERO = (
     "awareness_limit",
     "confirmations",
     "drain_timeout",
+    "return_timeout",
 )
 """Fields that accept 0."""
 BOOLEANS = ("local_socket",)
@@ -144,6 +145,10 @@ class Config:
     """Maximum wait at shutdown for peers to acknowledge the leave."""
     drain_timeout: float = 10.0
     """Maximum wait at shutdown for cancelled jobs and accepted requests to end, before the leave."""
+    return_timeout: float = 6.0
+    """How much longer this node's open calls wait for a member that was declared dead by silence alone.
+    Higher values survive longer outages, and end the calls to a lost machine later. 0 ends them at once.
+    """
     stall_tolerance: float = 0.05
     """Wake-up delay that counts as a stall. Time beyond it does not count towards peers' timeouts."""
     forget_after: float = 86_400.0

@@ -162,6 +162,8 @@ class Snapshot:
     """The number of preceding changes for watches."""
     version: int = 0
     """The value of `State.version`."""
+    may_return: frozenset[NodeId] = frozenset()
+    """The `lost` nodes for which open calls still wait."""
 
     def groups(self) -> frozenset[str]:
         """Return the groups that exist."""
@@ -219,7 +221,9 @@ class Snapshot:
     def _live_names(self, which: Callable[[NodeInfo], bool]) -> tuple[str, ...]:
         return tuple(node.name for node in self.nodes() if node.status.live and which(node))
 
-    def next(self, state: State, sequence: int, change_count: int = 0) -> Snapshot:
+    def next(
+        self, state: State, sequence: int, change_count: int = 0, may_return: frozenset[NodeId] = frozenset()
+    ) -> Snapshot:
         """Build the next snapshot, consuming the changes recorded in `state`."""
         views, claims, lost = self.views, self.claims, self.lost
         registers: Mapping[NodeId, NodeRegister] = self.registers
@@ -240,7 +244,7 @@ class Snapshot:
             registers, lost = state.replica.nodes.copy(), frozenset(state.live.lost)
             state.nodes_changed = False
         return Snapshot(
-            views, registers, sequence, claims, state.live.busy, lost, change_count, state.version
+            views, registers, sequence, claims, state.live.busy, lost, change_count, state.version, may_return
         )
 
     def _record(self, group: str, member: str) -> MembershipRegister:

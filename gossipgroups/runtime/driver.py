@@ -29,6 +29,7 @@ from gossipgroups.runtime.calls import (
     ChangeKeys,
     Drain,
     GetSightings,
+    HasGone,
     JobCall,
     Operation,
     Query,
@@ -196,6 +197,8 @@ class NodeDriver:
                 self._publisher.read(self._node, call)
             case FollowGroup():
                 self._publisher.follow(self._node, call)
+            case HasGone():
+                self._publisher.look_up(self._node, call)
             case GetSightings():
                 call.result.set_result(self._node.sightings(trio.current_time()))
             case ChangeKeys():
@@ -370,7 +373,8 @@ class NodeDriver:
             jobs_due = self._step_jobs()
         if self.loop_watchdog is not None:
             check_due = self.loop_watchdog.step(now)
-        return min(node.next_deadline(self._turns.slack), end_at, jobs_due, messages_due, check_due)
+        node_due, return_due = node.next_deadline(self._turns.slack), self._publisher.returns.next_deadline
+        return min(node_due, end_at, jobs_due, messages_due, check_due, return_due)
 
     def _read_sockets(self, now: float) -> None:
         """Give the node the received datagrams, ICMP errors and TCP events."""

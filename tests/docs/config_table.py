@@ -19,6 +19,7 @@ LINKS = {
     "connections": "deployment.md#tcp",
     "drain_timeout": "api.md#interrupting-a-start-or-stop",
     "local_socket": "security.md#the-local-socket",
+    "return_timeout": "api-calling.md#short-outages",
 }
 """The sections that explain a field further."""
 

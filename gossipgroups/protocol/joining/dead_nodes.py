@@ -46,6 +46,10 @@ class DeadNodes:
         self._silent.pop(node_id, None)
         self._closed.pop(node_id, None)
 
+    def has_closed_port(self, node_id: NodeId) -> bool:
+        """Return whether a dead node's port has been found closed since its death."""
+        return node_id in self._closed
+
     def on_refused(self, address: Address) -> None:
         """Record a closed port, which reduces the ping rate for dead nodes at that address."""
         for node_id in [dead for dead in self._silent if self._replica.nodes[dead].address == address]:

@@ -1,0 +1,97 @@
+"""Counts the calls that a coordinator's transports and `Clients` make to members, for `stats()`."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import dataclass, field
+from threading import RLock
+from typing import Any, Literal, Protocol, get_args
+from weakref import WeakSet
+
+from gossipgroups.protocol.snapshot import Snapshot
+
+Outcome = Literal["succeeded", "failed", "outage", "cancelled"]
+OUTCOMES: tuple[Outcome, ...] = get_args(Outcome)
+MAX_DEPARTED = 32
+"""Ids can change with every restart, so only this many more members than a group has keep their counts.
+The same holds for groups.
+"""
+
+
+class Caller(Protocol):
+    """A transport's or a `Clients`' view of one group."""
+
+    @property
+    def group(self) -> str:
+        """The group's id."""
+
+    def avoided(self) -> Collection[str]:
+        """Return the ids of the members that its calls currently avoid."""
+
+
+@dataclass(slots=True)
+class _GroupCounts:
+    attempts: dict[str, dict[Outcome, int]] = field(default_factory=dict)
+    no_member: int = 0
+
+
+class CallCounts:
+    """Any thread may use this, except the gossip loop, which must not wait for its lock."""
+
+    def __init__(self) -> None:
+        self._lock = RLock()
+        self._groups: dict[str, _GroupCounts] = {}
+        self._callers: WeakSet[Caller] = WeakSet()
+
+    def add_caller(self, caller: Caller, snapshot: Snapshot) -> None:
+        """Include a caller's avoided members in the report, for as long as it exists."""
+        with self._lock:
+            self._callers.add(caller)
+            self._counts_of(caller.group, snapshot)
+
+    def count_attempt(self, group: str, member: str, outcome: Outcome, snapshot: Snapshot) -> None:
+        """Count an attempt that has ended."""
+        with self._lock:
+            attempts = self._counts_of(group, snapshot).attempts
+            if member not in attempts:
+                _make_room(attempts, snapshot.views.get(group, ()))
+                attempts[member] = dict.fromkeys(OUTCOMES, 0)
+            attempts[member][outcome] += 1
+
+    def count_no_member(self, group: str, snapshot: Snapshot) -> None:
+        """Count a call that failed because no member was suitable."""
+        with self._lock:
+            self._counts_of(group, snapshot).no_member += 1
+
+    def report(self) -> dict[str, dict[str, Any]]:
+        """Return a copy of the counts for each group, with the members that any caller avoids."""
+        with self._lock:
+            callers = list(self._callers)
+            report: dict[str, dict[str, Any]] = {
+                group: {
+                    "attempts": {member: dict(outcomes) for member, outcomes in counts.attempts.items()},
+                    "no_member": counts.no_member,
+                }
+                for group, counts in self._groups.items()
+            }
+        avoided: dict[str, set[str]] = {}
+        for caller in callers:
+            avoided.setdefault(caller.group, set()).update(caller.avoided())
+        for group, entry in report.items():
+            entry["avoided"] = sorted(avoided.get(group, ()))
+        return report
+
+    def _counts_of(self, group: str, snapshot: Snapshot) -> _GroupCounts:
+        if group not in self._groups:
+            _make_room(self._groups, snapshot.views)
+            self._groups[group] = _GroupCounts()
+        return self._groups[group]
+
+
+def _make_room(counts: dict[str, Any], current: Collection[str]) -> None:
+    """Before an entry is added, drop the oldest ones whose subject is gone."""
+    excess = len(counts) + 1 - len(current) - MAX_DEPARTED
+    if excess > 0:
+        departed = [name for name in counts if name not in current]
+        for name in departed[:excess]:
+            del counts[name]

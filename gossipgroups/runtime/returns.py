@@ -1,0 +1,62 @@
+"""Keeps track of the dead nodes that may still return, so that open calls can wait for them.
+
+A node is declared dead after about two seconds of silence, but TCP survives much longer outages. Times are in
+seconds.
+"""
+
+from __future__ import annotations
+
+from math import inf
+
+from gossipgroups.config import Config
+from gossipgroups.protocol.ids import NodeId
+from gossipgroups.protocol.node import Node
+
+
+class Returns:
+    """Follows the nodes that were declared dead by silence alone, for up to `Config.return_timeout` each."""
+
+    def __init__(self, config: Config) -> None:
+        self.expected: frozenset[NodeId] = frozenset()
+        self._timeout = config.return_timeout
+        self._usual_suspicion = config.probe_period + config.silent_timeout
+        self._suspected_at: dict[NodeId, float] = {}
+        self._deadlines: dict[NodeId, float] = {}
+
+    @property
+    def next_deadline(self) -> float:
+        """When the next wait ends."""
+        return min(self._deadlines.values()) if self._deadlines else inf
+
+    def update(self, node: Node, known_lost: frozenset[NodeId], now: float) -> None:
+        """Update `expected`. Call this before a snapshot consumes the changes, with the last one's `lost`."""
+        if node.state.nodes_changed:
+            live = node.state.live
+            for node_id in live.lost - known_lost:
+                self._deadlines[node_id] = self._start_of_wait(node_id, now) + self._timeout
+            self._suspected_at = {node_id: self._suspected_at.get(node_id, now) for node_id in live.suspects}
+            self._drop_settled(node)
+        elif not self._deadlines:
+            return
+        self._deadlines = {
+            node_id: deadline
+            for node_id, deadline in self._deadlines.items()
+            if now < deadline and not node.has_closed_port(node_id)
+        }
+        self.expected = frozenset(self._deadlines)
+
+    def _start_of_wait(self, node_id: NodeId, now: float) -> float:
+        """A long suspicion, as among two nodes or of a busy process, is already part of the wait."""
+        return min(now, self._suspected_at.get(node_id, now) + self._usual_suspicion)
+
+    def _drop_settled(self, node: Node) -> None:
+        """Stop waiting for the nodes that have returned, or whose name or address a new process has taken."""
+        if not self._deadlines:
+            return
+        live, registers = node.state.live, node.state.replica.nodes
+        names = {registers[node_id].name for node_id in live.ids}
+        addresses = {registers[node_id].address for node_id in live.ids}
+        for node_id in list(self._deadlines):
+            is_lost = node_id in live.lost
+            if not is_lost or registers[node_id].name in names or registers[node_id].address in addresses:
+                del self._deadlines[node_id]
