@@ -6,8 +6,10 @@ import re
 from inspect import iscoroutinefunction
 
 from gossipgroups.api.base import is_coordinator
+from gossipgroups.calling.choice import Where
 from gossipgroups.errors import InvalidValue, shortened
 from gossipgroups.ownership import OwnedKey, encode_key
+from gossipgroups.protocol.ids import check_name
 
 _HOST = re.compile(r"[\w.~-]+")
 
@@ -42,6 +44,17 @@ def check_function(name: str, function: object, parameters: str) -> None:
 def check_where(where: object) -> None:
     """Raise `InvalidValue` unless this can be a `where`."""
     check_function("where", where, "a member's id and capabilities")
+
+
+def check_target(target: object) -> str | Where | None:
+    """Return the result of a transport's `to`, with an id as text. Raises `InvalidValue`."""
+    if isinstance(target, str | bytes):
+        return check_name("the member id from 'to'", target)
+    if target is None or (callable(target) and not iscoroutinefunction(target)):
+        return target
+    raise InvalidValue(
+        f"'to' must return a member's id, a function like 'where', or None, got {shortened(target)}"
+    )
 
 
 def check_key(key: OwnedKey | None) -> bytes | None:

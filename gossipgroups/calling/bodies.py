@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Iterator
-from functools import cache
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator, Iterator
+from functools import cache, partial
 from typing import Any, TypeVar
 
-from gossipgroups.calling.exchange import Exchange
+from gossipgroups.calling.exchange import SWITCHING_PROTOCOLS, Exchange
 from gossipgroups.calling.loops import TimeLimit
 
 T = TypeVar("T")
@@ -64,13 +64,19 @@ class SyncBody(Body):
     interface = "SyncByteStream"
 
     def __iter__(self) -> Iterator[bytes]:
+        chunks = iter(self._stream)
         try:
-            yield from self._stream
+            for chunk in chunks:
+                self._exchange.note_data()
+                yield chunk
             if self._exchange.call.is_cut_off and not self._has_framing():
                 raise self._exchange.loss_error()  # the transport's own shutdown looked like the end
-        except Exception as error:
+        except BaseException as error:
             self._exchange.fail(error)
             raise
+        finally:
+            if isinstance(chunks, Generator):
+                chunks.close()
 
     def close(self) -> None:
         """End the call."""
@@ -87,13 +93,19 @@ class AsyncBody(Body):
 
     interface = "AsyncByteStream"
 
+    def __init__(self, exchange: Exchange, response: Any) -> None:
+        super().__init__(exchange, response)
+        if response.status_code == SWITCHING_PROTOCOLS and "network_stream" in self._extensions:
+            self._extensions["network_stream"] = UpgradedStream(exchange, self._extensions["network_stream"])
+
     async def __aiter__(self) -> AsyncIterator[bytes]:
         chunks = aiter(self._stream)
         try:
             # A cancel scope must not span a `yield`, so each read has its own.
             while (chunk := await unless_lost(self._exchange, anext(chunks, None))) is not None:
+                self._exchange.note_data()
                 yield chunk
-        except Exception as error:
+        except BaseException as error:
             self._exchange.fail(error)
             raise
         finally:
@@ -104,3 +116,30 @@ class AsyncBody(Body):
         """End the call."""
         self._exchange.finish()
         await self._stream.aclose()
+
+
+class UpgradedStream:
+    """The connection of a WebSocket, which its client reads and writes without the response's body."""
+
+    def __init__(self, exchange: Exchange, stream: Any) -> None:
+        self._exchange, self._stream = exchange, stream
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._stream, name)
+
+    async def read(self, *arguments: Any, **options: Any) -> Any:
+        """Read as the connection does."""
+        return await self._run(partial(self._stream.read, *arguments, **options))
+
+    async def write(self, *arguments: Any, **options: Any) -> Any:
+        """Write as the connection does."""
+        return await self._run(partial(self._stream.write, *arguments, **options))
+
+    async def _run(self, operation: Callable[[], Awaitable[T]]) -> T:
+        try:
+            return await unless_lost(self._exchange, operation())
+        except self._exchange.http.TransportError as loss:
+            self._exchange.fail(loss)
+        # The client expects the errors of httpcore, which a closed connection raises.
+        await self._stream.aclose()
+        return await operation()

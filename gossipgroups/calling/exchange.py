@@ -5,16 +5,20 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
-from typing import Any
+from typing import Any, TypeGuard
 
-from gossipgroups.calling.arguments import check_key
-from gossipgroups.calling.choice import Member, Need, Where, find_accepted
+from gossipgroups.calling.arguments import check_key, check_target
+from gossipgroups.calling.choice import Member, Need, Where, both, find_accepted
 from gossipgroups.calling.health import Failure, describe_error, failure_of_status
+from gossipgroups.calling.named import NamedMember
 from gossipgroups.calling.router import Call, Router
 from gossipgroups.calling.sessions import SESSION_HEADER, find_session, prefix_of, remove_prefix
+from gossipgroups.calling.unsent import shows_failed_connect
+from gossipgroups.calling.uploads import watch_upload
 from gossipgroups.errors import CoordinatorClosed
 from gossipgroups.ownership import OwnedKey
 from gossipgroups.protocol.ids import Address
+from gossipgroups.reactor.futures import Future
 
 FIRST_CONNECT_TIMEOUT = 2.0
 """Seconds for a connection, before another member is tried. It doubles with each timeout, for slow links."""
@@ -22,6 +26,9 @@ DEFAULT_PATIENCE = 30.0
 """Seconds in which to find a member and connect to it, for a request without a connect timeout."""
 ATTEMPTS = 3
 """A request that may be repeated gets this many. One that was never sent gets more while time remains."""
+MAX_TIMER_LAG = 0.05
+"""Seconds. If a connect timeout comes later than this, the caller's own event loop was blocked."""
+SWITCHING_PROTOCOLS = 101
 
 
 @lru_cache(maxsize=1024)
@@ -30,7 +37,7 @@ def _url_at(http: Any, scheme: str, address: Address, target: bytes) -> Any:
     return http.URL(f"{scheme}://{address}{target.decode('ascii')}")
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Route:
     """What the requests of one transport share."""
 
@@ -39,8 +46,11 @@ class Route:
     where: Where | None
     key: Callable[[Any], OwnedKey | None] | None
     has_default_pools: bool
+    to: Callable[[Any], object] | None = None
     session_posts: dict[Call, str] = field(default_factory=dict)
     """The sent, open POSTs that belong to an MCP session, with its id."""
+    closes: int = 0
+    """How often the transport was closed. Like httpx's own, it can be used again afterwards."""
 
 
 class Exchange:
@@ -57,11 +67,15 @@ class Exchange:
             raise http.UnsupportedProtocol(
                 f"cannot send a request for the host {request.url.host!r} to group {route.router.group!r}, "
                 f"whose transport serves {route.host!r}; correct the URL or host=, or reach other hosts too "
-                f"with mounts={{'all://{route.host}': transport}}"
+                f"with mounts={{'all://*{route.host}': transport}}"
             )
         self.http = http
         self._route, self._router, self._request, self._clock = route, route.router, request, clock
-        self._key = None if route.key is None else check_key(route.key(request))
+        self._tried: list[Member] = []
+        key = None if route.key is None else check_key(route.key(request))
+        target = None if route.to is None else check_target(route.to(request))
+        self._need = Need(both(route.where, target) if callable(target) else route.where, key, self._tried)
+        self._named = NamedMember(route.router, target, route.where) if isinstance(target, str) else None
         self._session: str | None = find_session(request.headers.raw)
         self._timeouts: dict[str, float | None] = request.extensions.get("timeout", {})
         patience = self._timeouts.get("connect")
@@ -69,11 +83,13 @@ class Exchange:
         self._deadline = clock() + self._patience
         # The caller's own inner transport may connect again, as for HTTP/2 or its own retries.
         self._may_stop_tracing = route.has_default_pools and "trace" not in request.extensions
-        self._tried: list[Member] = []
+        self._has_plain_body = isinstance(request.stream, http.ByteStream)
+        self._is_repeatable = request.method in ("GET", "HEAD") and self._has_plain_body
         self._refusing: set[Member] = set()
         self._connect_timeout = FIRST_CONNECT_TIMEOUT
         self._last_error: Exception | None = None
-        self._is_connecting = self._has_sent = self._has_outcome = False
+        self._closes = route.closes
+        self._has_source_failed = self._has_excused_timeout = False
 
     @property
     def remaining(self) -> float:
@@ -82,41 +98,44 @@ class Exchange:
 
     # Before the reply.
 
-    def begin_attempt(self) -> bool:
-        """Open `call`, or return false if the request must wait for a member. Raises if it has failed."""
-        now = self._clock()
+    def begin_attempt(self) -> Future[Any] | None:
+        """Open `call`, or return what to wait for before trying again. Raises if the request has failed."""
+        changed, now = self._router.changed, self._clock()
         try:
             member = self._find_member(now)
         except CoordinatorClosed as error:
-            cannot_call = self.http.ConnectError(f"cannot call group {self._router.group!r}: {error}")
-            raise self._last_error or cannot_call from error
+            raise self._last_error or self._cannot_call(str(error)) from error
+        if self._is_closed:
+            raise self._last_error or self._cannot_call("the client was closed while the request waited")
         if member is None:
-            if self._last_error is not None:
-                raise self._last_error
-            if now >= self._deadline:
-                raise self.http.ConnectError(self._router.explain_absence(self._route.where))
-            return False
-        self.call = self._router.begin(member, now)
+            return self._wait_for_member(changed, now)
+        self._is_pinned = self._named is not None or self._holds_session(member)
+        self.call = self._router.begin(member, self._need, now, is_patient=self._is_patient_once_sent())
         self._connect_timeout = max(self._connect_timeout, member.connect_timeout)
-        self._is_connecting = self._has_sent = self._has_outcome = False
-        return True
+        self._is_connecting = self._has_sent = False
+        self._step_started = now
+        return None
 
     def outgoing_request(self, trace: Callable[[str, Any], object]) -> Any:
         """Return the request for the member. Its Host header and its name in TLS remain the group's."""
         original, address = self._request, self.call.member.address
+        stream = original.stream
+        if not self._has_plain_body:
+            stream = watch_upload(self.http, stream, self._note_source_failure)
         request = self.http.Request(
             original.method,
             _url_at(self.http, original.url.scheme, address, original.url.raw_path),
             headers=original.headers,
-            stream=original.stream,
+            stream=stream,
             extensions={
                 "sni_hostname": original.url.raw_host.decode("ascii"),
                 **original.extensions,
+                "member_id": self.call.member.name,
                 "timeout": {**self._timeouts, "connect": min(self._connect_timeout, self._patience)},
                 "trace": trace,
             },
         )
-        if not self._route.has_default_pools and isinstance(original.stream, self.http.ByteStream):
+        if not self._route.has_default_pools and self._has_plain_body:
             request.read()  # the caller's transport may use `content`, for example to sign the request
         self._extensions: dict[str, Any] = request.extensions
         if self._session is not None:
@@ -125,10 +144,12 @@ class Exchange:
 
     def note_progress(self, event: str) -> None:
         """Learn from an event of httpx's `trace` extension whether the member may have the request."""
-        if event == "connection.connect_tcp.started":
-            self._is_connecting = True
+        if event.endswith((".connect_tcp.started", ".start_tls.started")) and not self._has_sent:
+            self._is_connecting, self._step_started = True, self._clock()
+            self.call.is_patient = self._is_pinned
         elif event.endswith(".send_request_headers.started"):
             self._has_sent = True
+            self.call.is_patient = self._is_patient_once_sent()
             self._note_session_post()
             if self._may_stop_tracing:
                 self._extensions.pop("trace", None)  # eight more events would follow
@@ -141,25 +162,28 @@ class Exchange:
 
     def fail_attempt(self, error: BaseException) -> bool:
         """End an attempt that got no reply. Return whether the request may have another."""
-        if not isinstance(error, Exception):
-            # A caller with a time limit of its own cancels every call to a member that hangs.
-            self._record(Failure("the caller gave up before the reply", is_outage=False))
+        self.release()
+        if self._is_own_delay(error):
+            self._has_excused_timeout = True
+            return True
         self.fail(error)
-        if not isinstance(error, self.http.TransportError):
+        if not self._is_members_error(error):
             return False
         self._last_error = error
         self._tried.append(self.call.member)
         has_attempts = len(self._tried) < ATTEMPTS
         if not self._is_unsent(error):
+            self._deadline = self._clock() + self._patience  # the reply may have been awaited for long
             return has_attempts and self._is_safe_to_repeat(error)
         is_timeout = isinstance(error, self.http.ConnectTimeout)
         if is_timeout:
             self._connect_timeout = min(2 * self._connect_timeout, self._patience)
             # Otherwise every probe of a distant member would time out too, and it would be avoided for ever.
             self.call.member.connect_timeout = self._connect_timeout
-            if self._holds_session(self.call.member):
+            if self._is_pinned:
                 return self.remaining > 0  # another member's 404 would end a session that may be intact
-        if not is_timeout or self.remaining <= 0:
+        is_silent = is_timeout or self.call.lost.done()
+        if not is_silent or self.remaining <= 0:
             self._refusing.add(self.call.member)
         return has_attempts or self.remaining > 0
 
@@ -168,46 +192,89 @@ class Exchange:
     def accept(self, response: Any) -> None:
         """Note the status and the headers of the member's reply."""
         self._note_session_post()  # an inner transport may not report its progress
+        self.call.is_patient = True
         name = self.call.member.name
         response.extensions["member_id"] = name
         if (failure := failure_of_status(response.status_code)) is not None:
-            self._record(failure)
+            self._router.record_failure(self.call, failure, self._clock())
+        elif self._may_stay_silent(response.status_code):
+            self.note_data()
         if (session := find_session(response.headers.raw)) is not None:
             response.headers[SESSION_HEADER] = prefix_of(name) + session
 
+    def note_data(self) -> None:
+        """Count the member's answer. A stream's headers come before any work, and its end much later."""
+        if not self.call.has_answered:
+            self._router.record_answer(self.call, self._clock())
+
     def fail(self, error: BaseException) -> None:
         """End the call. If the error is the member's, count it, and name the member in its message."""
-        self.release()
-        http = self.http
-        if not isinstance(error, http.TransportError):
+        http, call = self.http, self.call
+        if not isinstance(error, Exception):  # the call stays open until its response is closed
+            self._router.record_cancellation(call, self._clock())
             return
-        is_dead = self.call.is_cut_off or self.call.lost.done()
-        reason = "its node was declared dead" if is_dead else describe_error(error)
+        self.release()
+        if not self._is_members_error(error):
+            return
+        reason = self._router.explain_loss(call) or describe_error(error)
         if not isinstance(error, http.PoolTimeout | http.LocalProtocolError | http.UnsupportedProtocol):
-            self._record(Failure(reason, is_outage=True))
-        self._has_outcome = True
-        member = self._router.describe(self.call.member)
+            self._router.record_failure(call, Failure(reason, is_outage=True), self._clock())
+        call.has_outcome = True
+        member = self._router.describe(call.member)
         error.args = (f"the call to {member} failed: {reason}; {self._advice_for(error)}",)
 
     def finish(self) -> None:
         """End the call, because its response is closed."""
         self.release()
-        if not self._has_outcome:
-            self._has_outcome = True
-            self._router.record_success(self.call)
+        if self.call.has_answered or not self._is_closed:
+            self._router.record_success(self.call, self._clock())
 
     def release(self) -> None:
         """Stop counting the call as open. This takes no lock, so a finaliser may call it."""
         self._router.end(self.call)
         self._route.session_posts.pop(self.call, None)
 
+    @property
+    def _is_closed(self) -> bool:
+        return self._route.closes != self._closes
+
     def _find_member(self, now: float) -> Member | None:
         members = self._router.members()
         if self._refusing:
             members = [member for member in members if member not in self._refusing]
-        if self._session is not None and (issuer := self._find_issuer(self._session, members)) is not None:
+        issuer = None if self._session is None else self._find_issuer(self._session, members)
+        if self._named is not None and (issuer is None or issuer.name != self._named.name):
+            member = self._named.find()
+            return None if member in self._refusing else member
+        if issuer is not None or self._awaits_issuer():
             return issuer
-        return self._router.choose(members, Need(self._route.where, self._key, self._tried), now)
+        return self._router.choose(members, self._need, now)
+
+    def _wait_for_member(self, changed: Future[None], now: float) -> Future[Any]:
+        """Return what a request without a member waits for, or raise if it should not wait."""
+        has_time = now < self._deadline
+        if self._last_error is not None:
+            may_return = any(member in self._tried for member in self._router.awaited())
+            if not (may_return and has_time):
+                raise self._last_error
+        if self._named is not None:
+            news = self._named.investigate(changed)
+            if self._named.is_gone or not has_time:
+                raise self.http.ConnectError(self._named.explain_absence())
+            return news
+        if has_time:
+            return changed
+        if self._awaits_issuer():
+            raise self._cannot_call("the member of the MCP session has stopped answering; nothing was sent")
+        self._router.count_no_member()
+        raise self.http.ConnectError(self._router.explain_absence(self._need.where))
+
+    def _cannot_call(self, reason: str) -> Exception:
+        error: Exception = self.http.ConnectError(f"cannot call group {self._router.group!r}: {reason}")
+        return error
+
+    def _awaits_issuer(self) -> bool:
+        return self._session is not None and any(map(self._holds_session, self._router.awaited()))
 
     def _find_issuer(self, session: str, members: Sequence[Member]) -> Member | None:
         """Return a session's member. If that is gone, another's 404 tells the client to start anew."""
@@ -227,15 +294,40 @@ class Exchange:
     def _holds_session(self, member: Member) -> bool:
         return self._session is not None and self._session.startswith(prefix_of(member.name))
 
+    def _is_patient_once_sent(self) -> bool:
+        is_last_attempt = len(self._tried) + 1 >= ATTEMPTS
+        return self._is_pinned or is_last_attempt or not self._is_repeatable
+
+    def _may_stay_silent(self, status: int) -> bool:
+        """Return whether a reply is sound without any body: a WebSocket, or a session's event stream."""
+        is_session_stream = self._session is not None and self._request.method == "GET"
+        return is_session_stream or status == SWITCHING_PROTOCOLS
+
+    def _note_source_failure(self) -> None:
+        self._has_source_failed = True
+
+    def _is_members_error(self, error: BaseException) -> TypeGuard[Exception]:
+        is_callers_doing = self._is_closed or self._has_source_failed
+        return isinstance(error, self.http.TransportError) and not is_callers_doing
+
+    def _is_own_delay(self, error: BaseException) -> bool:
+        """Return whether a connection timed out while the caller itself was blocked, for the first time."""
+        if not isinstance(error, self.http.ConnectTimeout) or self._has_excused_timeout:
+            return False
+        lag = self._clock() - self._step_started - min(self._connect_timeout, self._patience)
+        return lag > MAX_TIMER_LAG and self._is_unsent(error)
+
     def _is_unsent(self, error: BaseException) -> bool:
         # An inner transport with retries of its own may fail to connect after it has sent the request.
-        return isinstance(error, self.http.ConnectError | self.http.ConnectTimeout) and not self._has_sent
+        if self._has_sent or not isinstance(error, self.http.ConnectError | self.http.ConnectTimeout):
+            return False
+        return self._is_connecting or shows_failed_connect(error, self._request.method)
 
     def _is_safe_to_repeat(self, error: BaseException) -> bool:
-        http, request = self.http, self._request
-        was_cut_off = isinstance(error, http.NetworkError | http.RemoteProtocolError)
-        can_resend_body = isinstance(request.stream, http.ByteStream)
-        return request.method in ("GET", "HEAD") and was_cut_off and can_resend_body
+        http = self.http
+        # openai's transport on aiohttp reports a disconnect as `ConnectTimeout`.
+        was_cut_off = isinstance(error, http.NetworkError | http.RemoteProtocolError | http.ConnectTimeout)
+        return was_cut_off and self._is_repeatable
 
     def _advice_for(self, error: BaseException) -> str:
         if self._is_unsent(error):
@@ -247,8 +339,3 @@ class Exchange:
         if isinstance(error, self.http.TimeoutException):
             return "the request may have taken effect; check the member, or raise the client's timeout"
         return "the request may have taken effect, so repeat it only if that is safe"
-
-    def _record(self, failure: Failure) -> None:
-        if not self._has_outcome:
-            self._has_outcome = True
-            self._router.record_failure(self.call, failure, self._clock())

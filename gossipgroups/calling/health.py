@@ -1,30 +1,47 @@
 """Passive outlier detection: decides from the outcomes of calls whether to avoid a member.
 
-A broken member replies at once, so it looks idle, and would attract most calls. Sans-I/O; times are in
-seconds.
+A broken member replies at once, so it looks idle, and would attract most calls. But a request can fail on
+any member, so a failure counts only as far as the other members do better.
+
+The measure is a cumulative sum (Page's CUSUM) of the evidence that a member fails half of the calls that the
+others would answer. Its unit is the *strike*: one failure, where the others almost never fail. Sans-I/O;
+times are in seconds.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from dataclasses import dataclass
-from math import inf
-from statistics import median_low
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from math import inf, log, sqrt
 from typing import NamedTuple
 
-FIRST_PAUSE, MAX_PAUSE = 1.0, 30.0
-"""For how long a member is avoided. The first pause outlasts the delay before an SDK's retry."""
-PAUSE_FACTOR = 4
-"""Each failed probe is a caller's request, so the pause grows quickly."""
-PERSISTENT_FAILURES = 3
-"""After this many failures in a row, a member is reported, and may lose its keys."""
-MAX_COINCIDENCE = 0.001
-"""Failures are the member's fault if the others would fail as often in a row with at most this chance."""
-SMOOTHING = 0.1
-"""The weight of the latest call in an error rate."""
+RARE = 0.01
+"""A lower rate of failures counts as this one."""
+MEMORY = 20
+"""A member's usual rate of failures covers about this many successes."""
+MAX_STREAK = 3.0
+"""Only this many failures in a row count towards the usual rate, so that an outage hardly changes it."""
+MANY_STRIKES = 2.5
+"""Three failures in a row reach this. The member is then reported, and may lose its keys."""
+MAX_STRIKES = 3.5
+"""More would not lengthen the pause, and would only burden a member after its recovery."""
+MIN_STRIKES = 0.5
+"""Fewer cause no pause."""
+MAX_CREDIT = 1.0
+"""Successes can offset this many strikes of older calls that fail later, such as by a timeout."""
+CANCELLATION_WEIGHT = 0.5
+"""The share of an outage that a cancellation counts as. It may be a user's stop, or a caller's time limit."""
+PAUSE_FACTOR, MAX_PAUSE = 4.0, 30.0
+"""The first strike pauses for a second, which outlasts the delay before an SDK's retry. Each further strike
+multiplies that, because each failed probe is a caller's request."""
+MAX_STRETCH = 10
+"""Where calls are rare, a pause lasts for a number of calls instead, but at most this many times as long."""
+TOGETHER = 0.25
+"""Open calls that fail within this time count once, because one event, such as a reset, fails them all."""
 WARNING_INTERVAL = 60.0
 MAX_REASON = 300
 """Characters of an exception's message that are shown."""
+MAX_CANCELLED_KEYS = 16
 
 
 class Failure(NamedTuple):
@@ -33,6 +50,18 @@ class Failure(NamedTuple):
     reason: str
     is_outage: bool
     """Whether the member was unavailable. Any other failure may be the fault of the request."""
+
+
+CANCELLED = Failure("the caller gave up before the reply", is_outage=False)
+"""A caller with a time limit of its own cancels every call to a member that hangs."""
+
+
+@dataclass(eq=False, slots=True)
+class Attempt:
+    """What the health of a member depends on in one call."""
+
+    started: float
+    key: bytes | None = None
 
 
 def describe_error(error: BaseException) -> str:
@@ -51,72 +80,150 @@ def failure_of_status(status: object) -> Failure | None:
     return None
 
 
+def _evidence_of_failure(usual_rate: float) -> float:
+    """Return the log-likelihood ratio of one failure: how much likelier it is from a faulty member."""
+    rate = max(RARE, usual_rate)
+    faulty_rate = rate + (1 - rate) / 2
+    return log(faulty_rate / rate)
+
+
+_STRIKE = _evidence_of_failure(RARE)
+CREDIT = log(2) / _STRIKE
+"""The strikes that a success takes away, about a sixth. A faulty member has half as many successes."""
+
+
+@dataclass(eq=False, slots=True)
+class Record:
+    """One member's record of one kind of failure."""
+
+    strikes: float = 0.0
+    """A negative number is credit."""
+    streak: float = 0.0
+    """The failures since the last success."""
+    successes: float = 0.0
+    failures: float = 0.0
+    """Both counts fade with each success, and give the usual rate of failures. They omit the `streak`."""
+
+    @property
+    def is_failing_persistently(self) -> bool:
+        """Whether its latest call has failed, and that was no single event."""
+        return self.streak >= MAX_STREAK or (self.streak > 0 and self.strikes >= MANY_STRIKES)
+
+    def add_success(self) -> None:
+        """Count a success."""
+        kept = 1 - 1 / MEMORY
+        self.successes = kept * self.successes + 1
+        self.failures = kept * self.failures + min(self.streak, MAX_STREAK)
+        self.streak = 0.0
+        self.strikes = max(self.strikes - CREDIT, -MAX_CREDIT)
+
+    def add_failure(self, share: float, others: Sequence[Record], *, has_answered_since: bool) -> float:
+        """Count a failure, or a share of one. Return the evidence that something is wrong, in strikes."""
+        self.streak += share
+        if all(other.streak for other in others):
+            # It is no worse than the others, but all of them may be worse than they were.
+            self.strikes = 0.0
+            return self.streak * _weight_beside([self, *others], further_failures=0.0)
+        if not has_answered_since:  # earlier successes say nothing about a fault that has just begun
+            self.strikes = max(self.strikes, 0.0)
+        # A second faulty member must not make this one look normal.
+        witnesses = [other for other in others if not other.is_failing_persistently]
+        streaks = sum(witness.streak for witness in witnesses)
+        self.strikes = min(self.strikes + share * _weight_beside(witnesses, streaks), MAX_STRIKES)
+        return self.strikes
+
+
+def _weight_beside(records: Sequence[Record], further_failures: float) -> float:
+    """Return the strikes that one failure is worth, given the usual rate of failures in these records."""
+    successes = sum(record.successes for record in records)
+    if not successes:
+        return 1.0
+    failures = sum(record.failures for record in records) + further_failures
+    failures += sqrt(failures)  # one standard deviation, because a small sample may have been lucky
+    return _evidence_of_failure(failures / (successes + failures)) / _STRIKE
+
+
 @dataclass(eq=False, slots=True)
 class Health:
     """One client's circuit breaker for one member.
 
-    A failure starts a pause, in which other members are preferred. After the pause, one call is a probe, and
-    starts a longer pause. Any success ends the pause.
+    Its strikes set a pause, in which other members are preferred. Any success ends the pause.
     """
 
-    failures: int = 0
-    """The failures since the last success."""
+    failures: Record = field(default_factory=Record)
+    outages: Record = field(default_factory=Record)
+    """A separate record, or the application's own errors would hide the outages."""
+    cancelled_keys: set[bytes | None] = field(default_factory=set)
+    """The keys of the calls that were cancelled since the last success."""
+    answered_at: float = -inf
     failed_at: float = -inf
-    error_rate: float | None = None
-    """The moving average of failures per call, or `None` before the first outcome."""
     pause: float = 0.0
-    avoided_until: float = -inf
-    is_down: bool = False
-    """Whether it is persistently unavailable. Only then do its keys move during a pause."""
+    paused_at: float = -inf
     is_reported: bool = False
     reported_at: float = -inf
 
+    @property
+    def is_down(self) -> bool:
+        """Whether it is persistently unavailable. Only then do its keys move during a pause."""
+        return self.pause > 0 and self.outages.strikes >= MANY_STRIKES
+
+    def is_avoided(self, now: float, calls_elsewhere: int) -> bool:
+        """Return whether the pause lasts, given how many calls have begun since this member's latest."""
+        are_calls_rare = calls_elsewhere < self.pause
+        seconds = MAX_STRETCH * self.pause if are_calls_rare else self.pause
+        return now < self.paused_at + seconds
+
     def record_start(self, now: float) -> None:
         """Note that a call begins."""
-        is_probe = self.pause > 0 and now >= self.avoided_until
-        if is_probe:
-            self._start_pause(PAUSE_FACTOR * self.pause, now)
+        if self.is_down:  # a probe may hang, so the next one waits
+            self.paused_at = now
 
-    def record_success(self) -> bool:
+    def record_success(self, now: float) -> bool:
         """Note a call that succeeded. Return whether the member has recovered from a reported fault."""
         was_reported = self.is_reported
-        self.failures, self.is_reported = 0, False
-        self._end_pause()
-        self._update_error_rate(0.0)
+        self.failures.add_success()
+        self.outages.add_success()
+        self.answered_at = now
+        self.cancelled_keys.clear()
+        self.pause, self.is_reported = 0.0, False
         return was_reported
 
-    def record_failure(self, failure: Failure, started: float, now: float, peers: Iterable[Health]) -> bool:
-        """Note a call that failed. Return whether to warn about the member."""
-        # Calls that were open together count once, because one event, such as a reset, fails them all.
-        if self.failures == 0 or started >= self.failed_at:
-            self.failures += 1
+    def record_failure(
+        self, failure: Failure, attempt: Attempt, now: float, others: Sequence[Health]
+    ) -> bool:
+        """Note a call that failed, and that the `others` could have had. Return whether to warn."""
+        is_same_event = attempt.started < self.failed_at and now < self.failed_at + TOGETHER
+        evidence = 0.0
+        if not is_same_event:
             self.failed_at = now
-            self._update_error_rate(1.0)
-        if not failure.is_outage and self._may_be_coincidence(peers):
-            self._end_pause()  # it may have been the first to meet such a request
-            return False
-        if self.pause == 0:
-            # A probe of a member that hangs is as slow as this call was, so such probes must be rarer.
-            self._start_pause(max(FIRST_PAUSE, now - started), now)
-        if self.failures < PERSISTENT_FAILURES:
-            return False
-        self.is_down = self.is_down or failure.is_outage
-        if self.is_reported or now < self.reported_at + WARNING_INTERVAL:
+            evidence = self._count(failure, attempt, others)
+        strikes = max(self.failures.strikes, self.outages.strikes if failure.is_outage else 0.0)
+        self.pause = min(PAUSE_FACTOR ** (strikes - 1), MAX_PAUSE) if strikes > MIN_STRIKES else 0.0
+        self.paused_at = now
+        if evidence < MANY_STRIKES or self.is_reported or now < self.reported_at + WARNING_INTERVAL:
             return False
         self.is_reported, self.reported_at = True, now
         return True
 
-    def _may_be_coincidence(self, peers: Iterable[Health]) -> bool:
-        """Errors that every member returns, such as "not found", must not starve a healthy one."""
-        rates = [peer.error_rate for peer in peers if peer is not self and peer.error_rate is not None]
-        return bool(rates) and median_low(rates) ** self.failures > MAX_COINCIDENCE
+    def _count(self, failure: Failure, attempt: Attempt, others: Sequence[Health]) -> float:
+        """Add a failure to the records, and return the stronger evidence."""
+        has_answered_since = attempt.started < self.answered_at
+        evidence = self.failures.add_failure(
+            1.0, [other.failures for other in others], has_answered_since=has_answered_since
+        )
+        if share := self._share_of_outage(failure, attempt.key):
+            evidence_of_outage = self.outages.add_failure(
+                share, [other.outages for other in others], has_answered_since=has_answered_since
+            )
+            return max(evidence, evidence_of_outage)
+        return evidence
 
-    def _start_pause(self, seconds: float, now: float) -> None:
-        self.pause = min(seconds, MAX_PAUSE)
-        self.avoided_until = now + self.pause
-
-    def _end_pause(self) -> None:
-        self.pause, self.avoided_until, self.is_down = 0.0, -inf, False
-
-    def _update_error_rate(self, outcome: float) -> None:
-        self.error_rate = (1 - SMOOTHING) * (self.error_rate or 0.0) + SMOOTHING * outcome
+    def _share_of_outage(self, failure: Failure, key: bytes | None) -> float:
+        if failure.is_outage:
+            return 1.0
+        # A member that hangs fails every key. One user who presses "stop" again and again has only one.
+        if failure is not CANCELLED or key in self.cancelled_keys:
+            return 0.0
+        if len(self.cancelled_keys) < MAX_CANCELLED_KEYS:
+            self.cancelled_keys.add(key)
+        return CANCELLATION_WEIGHT

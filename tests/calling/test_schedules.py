@@ -113,7 +113,7 @@ def test_check_finds_a_repeated_post(monkeypatch):
 def test_check_finds_a_call_that_hangs(monkeypatch):
     schedule = Schedule(HOSTS, (Wait(3), *(Crash(host, silent=True) for host in SERVERS)))
     play(schedule)
-    monkeypatch.setattr("gossipgroups.calling.router.Router._check_node", lambda self, call: None)
+    monkeypatch.setattr("gossipgroups.calling.router.Router._end_lost", lambda self, calls: None)
     monkeypatch.setattr("gossipgroups.calling.pools._keepalive_options", list)
     with pytest.raises(AssertionError, match="no_call_hangs"):
         play(schedule)

@@ -127,6 +127,7 @@ async def test_failing_member_is_avoided_reported_and_used_again(world, caplog):
             during = await names_of(client, 20, interval=0.4)
             world.statuses.clear()
             await asyncio.sleep(15)
+            await names_of(client, 16)  # its pause also lasts for a number of calls
             return during, await names_of(client, 6)
 
     caplog.set_level(logging.INFO, "gossipgroups.calling")
@@ -157,6 +158,41 @@ async def test_member_that_hangs_is_avoided_by_a_caller_that_cancels(world):
     world.serve("a")
     world.serve("b", hang)
     assert await world.call(program) == 1
+
+
+@pytest.mark.parametrize(("headers", "calls_to_b"), [({}, 1), ({"mcp-session-id": "unknown"}, 6)])
+@simulated
+async def test_silence_after_the_headers_is_a_failure_except_in_a_sessions_stream(world, headers, calls_to_b):
+    async def hang(scope, receive, send):
+        await send({"type": "http.response.start", "status": 200})
+        await asyncio.Event().wait()
+
+    async def program(coordinator):
+        timeouts = 0
+        async with client_of(httpx2, coordinator) as client:
+            for _ in range(12):
+                with anyio.move_on_after(2) as scope:
+                    await client.get("/", headers=headers)
+                timeouts += scope.cancelled_caught
+        return timeouts
+
+    world.serve("a")
+    world.serve("b", hang)
+    assert await world.call(program) == calls_to_b
+
+
+@simulated
+async def test_user_who_keeps_pressing_stop_keeps_the_owner(world):
+    async def program(coordinator):
+        async with client_of(httpx2, coordinator, key=lambda request: "conversation") as client:
+            for _ in range(8):
+                with anyio.move_on_after(1):
+                    await client.post("/reply/5")
+
+    world.serve("a")
+    world.serve("b")
+    await world.call(program)
+    assert [name for name, _, _ in world.received] == [owner(["a", "b"], "conversation")] * 8
 
 
 @pytest.mark.long

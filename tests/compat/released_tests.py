@@ -30,7 +30,15 @@ SKIPPED = {
             "cli/test_keys.py::test_keys_list_shows_node_cut_off_by_rotation",
         ),
     },
-    "8b341762": {},
+    "8b341762": {
+        "with few calls, a member's pause now also lasts for a number of calls": (
+            "calling/test_transports.py::test_failing_member_is_avoided_reported_and_used_again",
+        ),
+        "it disables a private method, which is gone": (
+            "calling/test_schedules.py::test_check_finds_a_call_that_hangs",
+        ),
+        "they compare the manual of that release with today's signatures": ("calling/test_reference.py",),
+    },
 }
 """Each release's skipped tests, by reason. The next release's version of such a test still runs."""
 

@@ -8,12 +8,22 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossipgroups import owner
-from gossipgroups.calling.choice import APERTURE, Need, choose, explain_absence, port_of
-from gossipgroups.calling.health import PERSISTENT_FAILURES, Failure
+from gossipgroups.calling.choice import (
+    APERTURE,
+    DRAINING,
+    Need,
+    both,
+    choose,
+    explain_absence,
+    find_rivals,
+    port_of,
+)
+from gossipgroups.calling.health import Attempt, Failure, Health
 from tests.calling.rules.queueing import members_of
 
 NOW = 100.0
-STATES = ("sound", "sound", "sound", "erring", "down", "suspected", "busy", "rejected", "odd", "tried")
+DOUBTS = ("erring", "down", "suspected", "busy", "draining", "rejected", "odd", "tried")
+STATES = ("sound", "sound", "sound", *DOUBTS)
 states = st.lists(st.sampled_from(STATES), max_size=20)
 keys = st.none() | st.binary(max_size=4)
 seeds = st.integers(0, 2**32)
@@ -31,13 +41,15 @@ def group_in(states, random):
     members = members_of([f"{state} {number}" for number, state in enumerate(states)], random)
     for member in members:
         state = state_of(member)
-        member.set_capabilities({} if state == "odd" else {"wanted": state != "rejected"})
+        capabilities = {"wanted": state != "rejected", DRAINING: state == "draining"}
+        member.set_capabilities({} if state == "odd" else capabilities)
         member.load.report(random.choice([0, 0, 3, 50]), own_calls=0)
         member.is_suspected = state in ("suspected", "busy")
         member.is_busy = state == "busy"
         if state in ("erring", "down"):
-            for _ in range(PERSISTENT_FAILURES):
-                member.health.record_failure(Failure("", is_outage=state == "down"), NOW, NOW, [])
+            failure = Failure("", is_outage=state == "down")
+            for _ in range(3):
+                member.health.record_failure(failure, Attempt(NOW), NOW, [Health()])
     return members
 
 
@@ -70,6 +82,24 @@ def test_choice_is_from_the_most_trusted_suitable_members(states, key, seed):
         assert chosen.name in best
     else:
         assert chosen.name == owner(best, key)
+
+
+def test_member_is_compared_only_with_those_that_could_have_had_the_call():
+    members = group_in(["sound", "sound", *DOUBTS], Random(1))
+    by_health = {member.health: member for member in members}
+    failed = next(member for member in members if state_of(member) == "sound")
+    rivals = [by_health[health] for health in find_rivals(failed, members, is_wanted)]
+    assert failed not in rivals
+    assert sorted(map(state_of, rivals)) == ["down", "erring", "sound", "tried"]
+
+
+def test_further_where_narrows_the_first():
+    def is_a(name, capabilities):
+        return name == "a"
+
+    cases = [(name, {"wanted": wanted}) for name in "ab" for wanted in (True, False)]
+    assert [both(is_wanted, is_a)(*case) for case in cases] == [True, False, False, False]
+    assert [both(None, is_a)(*case) for case in cases] == [True, True, False, False]
 
 
 @given(st.integers(1, 40), st.integers(1, 100), seeds)
@@ -131,15 +161,16 @@ def test_port_may_be_text():
 
 
 def test_absence_is_explained_with_a_count_for_each_cause():
-    members = group_in(["busy", "rejected", "odd"], Random(1))
-    text = explain_absence("g", 5, members, is_wanted)
+    members = group_in(["busy", "rejected", "odd", "draining"], Random(1))
+    text = explain_absence("g", 6, members, is_wanted)
     for part in (
         "'g'",
-        "5 members",
+        "6 members",
         "2 without a valid 'port'",
         "2 rejected",
         "KeyError: 'wanted'",
         "1 busy",
+        "1 stopping",
     ):
         assert part in text
     assert "0 members" in explain_absence("g", 0, [], None)

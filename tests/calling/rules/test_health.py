@@ -1,17 +1,20 @@
 """Properties of outlier detection, for one client whose calls follow one another."""
 
 from collections import Counter
-from itertools import pairwise
+from itertools import cycle, pairwise, product
 from random import Random
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from gossipgroups.calling.choice import Need, choose
+from gossipgroups.calling.choice import Need, choose, find_rivals
 from gossipgroups.calling.health import (
+    CANCELLED,
     MAX_PAUSE,
+    MAX_STRETCH,
     WARNING_INTERVAL,
+    Attempt,
     Failure,
     Health,
     describe_error,
@@ -31,12 +34,12 @@ def run(seed, size, outcome, seconds, interval):
     for number in range(int(seconds / interval)):
         now = number * interval
         member = choose(members, Need(), 0, now, random)
-        member.last_call = number + 1
-        member.health.record_start(now)
+        member.open_call(number, number + 1, now)
+        member.calls.clear()
         calls.append((now, member.name))
         if (failure := outcome(member.name, now)) is None:
-            member.health.record_success()
-        elif member.health.record_failure(failure, now, now, [each.health for each in members]):
+            member.health.record_success(now)
+        elif member.health.record_failure(failure, Attempt(now), now, find_rivals(member, members, None)):
             warnings.append((now, member.name))
     return calls, warnings
 
@@ -70,20 +73,97 @@ def test_member_that_fails_on_and_off_does_not_flood_the_log():
 
 def test_fault_of_a_month_is_still_probed():
     calls, warnings = run(1, 2, lambda name, now: OUTAGE if name == "0" else None, 30 * 86400, interval=600)
+    assert MAX_STRETCH * MAX_PAUSE < 600
     assert "0" in {name for _, name in calls[-2:]}
     assert len(warnings) == 1
 
 
-def test_calls_that_fail_together_count_once():
+def test_member_that_fails_every_other_call_is_avoided_and_reported():
+    outcomes = cycle([OUTAGE, None])
+    calls, warnings = run(1, 3, lambda name, now: next(outcomes) if name == "0" else None, 120, interval=0.25)
+    assert sum(name == "0" for _, name in calls) < len(calls) / 15
+    assert {name for _, name in warnings} == {"0"}
+
+
+def test_failing_member_is_avoided_although_calls_are_rare():
+    calls, _ = run(1, 4, lambda name, now: OUTAGE if name == "0" else None, 3000, interval=10)
+    assert sum(name == "0" for _, name in calls) < len(calls) / 15
+
+
+@given(seeds, st.floats(5, 60))
+@settings(max_examples=10)
+def test_members_that_were_down_together_return_together(seed, end):
+    calls, _ = run(seed, 4, lambda name, now: OUTAGE if now < end else None, end + 2, interval=0.1)
+    assert len({name for now, name in calls if now > end + 1}) == 4
+
+
+@pytest.mark.parametrize("size", [1, 2, 5])
+@pytest.mark.parametrize("failure", [OUTAGE, ERROR])
+@pytest.mark.parametrize("begin", [0, 100])
+def test_group_that_fails_entirely_is_reported_at_a_members_third_failure(size, failure, begin):
+    calls, warnings = run(1, size, lambda name, now: failure if now >= begin else None, begin + 30, 0.5)
+    assert len(warnings) == size
+    for warned_at, member in warnings:
+        assert sum(name == member and begin <= now <= warned_at for now, name in calls) == 3
+
+
+def after(failures, keys=(None,)):
+    """Return the health of a member after failures in a row, beside a sound member."""
     health = Health()
-    assert not any(health.record_failure(OUTAGE, 0.0, 0.5, []) for _ in range(10))
+    for now, (failure, key) in enumerate(zip(failures, cycle(keys))):
+        health.record_failure(failure, Attempt(now, key), now, [Health()])
+    return health
+
+
+def test_each_strike_lengthens_the_pause_up_to_a_limit():
+    assert [after([OUTAGE] * count).pause for count in range(1, 6)] == [1, 4, 16, MAX_PAUSE, MAX_PAUSE]
+
+
+@pytest.mark.parametrize("failures", list(product([ERROR, OUTAGE], repeat=3)))
+def test_only_three_outages_move_keys(failures):
+    assert after(failures).is_down == (failures == (OUTAGE, OUTAGE, OUTAGE))
+
+
+@pytest.mark.parametrize("users", range(1, 5))
+def test_few_users_who_keep_cancelling_move_no_key(users):
+    health = after([CANCELLED] * 50, [b"%d" % user for user in range(users)])
+    assert health.pause > 0
     assert not health.is_down
 
 
-def test_member_that_hangs_is_avoided_for_as_long_as_its_call_took():
+def test_member_whose_calls_are_cancelled_for_every_key_loses_its_keys():
+    keys = [b"%d" % user for user in range(100)]
+    assert after([CANCELLED] * 5, keys).is_down
+    assert len(after([CANCELLED] * 100, keys).cancelled_keys) < 20
+
+
+def test_calls_that_fail_together_count_once():
     health = Health()
-    health.record_failure(OUTAGE, 0.0, 20.0, [])
-    assert health.avoided_until == 40
+    assert not any(health.record_failure(OUTAGE, Attempt(0.0), 0.5, [Health()]) for _ in range(10))
+    assert health.pause == 1
+
+
+def test_reply_that_breaks_after_its_first_data_renews_the_pause():
+    health = after([OUTAGE] * 3)
+    health.record_success(2.1)
+    health.record_failure(OUTAGE, Attempt(1.9), 2.1, [Health()])
+    assert health.pause > 4
+
+
+def test_one_slow_request_causes_only_a_short_pause():
+    health = Health()
+    health.record_failure(OUTAGE, Attempt(0.0), 20.0, [Health()])
+    assert health.is_avoided(20.9, calls_elsewhere=1)
+    assert not health.is_avoided(21.0, calls_elsewhere=1)
+
+
+@pytest.mark.parametrize(("started", "pause"), [(0, 0), (15, 1)])
+def test_successes_offset_only_the_failure_of_an_older_call(started, pause):
+    health = Health()
+    for now in range(1, 11):
+        health.record_success(now)
+    health.record_failure(OUTAGE, Attempt(started), 20.0, [Health()])
+    assert health.pause == pause
 
 
 @pytest.mark.parametrize(

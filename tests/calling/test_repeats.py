@@ -1,0 +1,133 @@
+"""A request is sent again only on evidence, and what the caller itself does counts against no member."""
+
+import asyncio
+from errno import ECONNREFUSED, ECONNRESET
+
+import httpcore2
+import httpx2
+import pytest
+
+from gossipgroups import owner
+from gossipgroups.calling import AsyncGroupTransport
+from gossipgroups.calling.unsent import shows_failed_connect
+from tests.calling.world import GROUP, client_of, simulated
+
+
+def outages_of(coordinator):
+    attempts = coordinator.stats()["calls"][GROUP]["attempts"]
+    return sum(outcomes["outage"] for outcomes in attempts.values())
+
+
+@pytest.mark.parametrize(
+    ("cause", "is_unsent"),
+    [
+        (None, True),
+        (httpcore2.ConnectTimeout(), True),
+        (OSError(ECONNREFUSED, "refused"), True),
+        (OSError(ECONNRESET, "reset"), False),
+        (httpcore2.ReadError(), False),
+        (TimeoutError(), False),
+    ],
+)
+@pytest.mark.parametrize("link", ["__cause__", "__context__"])
+def test_connect_error_is_judged_by_its_cause(cause, is_unsent, link):
+    error = httpx2.ConnectError("")
+    setattr(error, link, cause)
+    assert shows_failed_connect(error, "POST") is is_unsent
+
+
+@pytest.mark.parametrize("error_class", [httpx2.ConnectError, httpx2.ConnectTimeout])
+@pytest.mark.parametrize(("method", "deliveries"), [("POST", 1), ("GET", 3)])
+@simulated
+async def test_disconnect_that_looks_like_a_failed_connect_repeats_only_a_get(
+    world, error_class, method, deliveries
+):
+    received = []
+
+    def disconnect(request):
+        received.append(request.extensions["member_id"])
+        raise error_class("Server disconnected") from ConnectionResetError()
+
+    async def program(coordinator):
+        async with client_of(httpx2, coordinator, transport=httpx2.MockTransport(disconnect)) as client:
+            with pytest.raises(error_class, match="may have taken effect"):
+                await client.request(method, "/")
+
+    for name in "abc":
+        world.serve(name)
+    await world.call(program)
+    assert len(set(received)) == len(received) == deliveries
+
+
+@simulated
+async def test_closing_a_client_neither_repeats_its_gets_nor_blames_their_members(world):
+    async def program(coordinator):
+        client = client_of(httpx2, coordinator)
+        calls = asyncio.gather(*(client.get("/reply/2") for _ in range(2)), return_exceptions=True)
+        await asyncio.sleep(1)
+        await client.aclose()
+        await calls
+        return outages_of(coordinator)
+
+    world.serve("a")
+    world.serve("b")
+    assert await world.call(program) == 0
+    assert len(world.received) == 2
+
+
+@simulated
+async def test_error_of_an_uploads_source_passes_unchanged_and_blames_no_member(world):
+    async def download():
+        yield b"first part"
+        raise httpx2.ReadError("the origin is gone")
+
+    async def program(coordinator):
+        async with client_of(httpx2, coordinator) as client:
+            with pytest.raises(httpx2.ReadError, match=r"^the origin is gone$"):
+                await client.post("/", content=download())
+            await client.post("/", files={"report": b"a multipart body"})
+        return outages_of(coordinator)
+
+    world.serve("a")
+    assert await world.call(program) == 0
+    assert b"a multipart body" in world.received[-1][2]
+
+
+@pytest.mark.parametrize(("blocked", "keeps_owner"), [(0.2, True), (0, False)])
+@simulated
+async def test_key_stays_if_its_connect_timed_out_while_the_caller_was_blocked(world, blocked, keeps_owner):
+    attempts = []
+
+    async def time_out_once(request):
+        attempts.append(request.extensions["member_id"])
+        if len(attempts) == 1:
+            await asyncio.sleep(request.extensions["timeout"]["connect"] + blocked)
+            raise httpx2.ConnectTimeout("")
+        return httpx2.Response(200)
+
+    async def program(coordinator):
+        inner = httpx2.MockTransport(time_out_once)
+        async with client_of(httpx2, coordinator, 5, key=lambda request: "key", transport=inner) as client:
+            await client.post("/")
+        return outages_of(coordinator)
+
+    world.serve("a")
+    world.serve("b")
+    outages = await world.call(program)
+    assert (attempts == [owner(["a", "b"], "key")] * 2) is keeps_owner
+    assert outages == (0 if keeps_owner else 1)
+
+
+@simulated
+async def test_advised_mount_is_not_bypassed_by_no_proxy(world, monkeypatch):
+    async def program(coordinator):
+        mounts = {f"all://*{GROUP}": AsyncGroupTransport(coordinator, GROUP)}
+        async with httpx2.AsyncClient(mounts=mounts, verify=False) as client:
+            assert (await client.get(f"http://{GROUP}/")).text == "a"
+        with pytest.raises(httpx2.UnsupportedProtocol, match=rf"'all://\*{GROUP}'"):
+            await client_of(httpx2, coordinator).get("http://other.invalid/")
+
+    monkeypatch.setenv("NO_PROXY", GROUP)
+    monkeypatch.setenv("no_proxy", GROUP)
+    world.serve("a")
+    await world.call(program)
