@@ -7,7 +7,19 @@ import pytest
 
 from tests.sdks.fleet import Fleet
 
-PACKAGES = ("a2a", "flask", "grpc", "gunicorn", "h2", "httpx2", "hypercorn", "mcp", "openai", "websockets")
+PACKAGES = (
+    "a2a",
+    "flask",
+    "grpc",
+    "gunicorn",
+    "h2",
+    "httpx2",
+    "httpx_aiohttp",
+    "hypercorn",
+    "mcp",
+    "openai",
+    "websockets",
+)
 
 
 @pytest.fixture(scope="session")
