@@ -217,6 +217,29 @@ def test_death_wakes_threads_and_spares_a_reply_that_has_arrived(coordinator, ce
         assert whole.read() == b"whole"
 
 
+@pytest.mark.long
+def test_error_does_not_call_a_living_member_dead_if_another_on_its_port_is(coordinator):
+    transport = GroupTransport(coordinator, GROUP, to=lambda request: request.url.query)
+    with (
+        ExitStack() as closing,
+        socket.create_server(("127.0.0.1", 0)) as listener,
+        member_for(listener, coordinator) as process,
+        ThreadPoolExecutor() as threads,
+        httpx2.Client(transport=transport, timeout=LIMIT) as client,
+    ):
+        listener.settimeout(LIMIT)
+        coordinator.join_group(GROUP, {"port": listener.getsockname()[1]}, create=True).get()
+        calls = {}
+        for name in ("a", "client"):
+            calls[name] = threads.submit(client.post, f"http://agents?{name}")
+            closing.enter_context(listener.accept()[0]).recv(4096)
+        process.kill()
+        assert "its node was declared dead" in str(calls["a"].exception(LIMIT))
+        assert "another member at its address was lost" in str(calls["client"].exception(LIMIT))
+        with pytest.raises(httpx2.ConnectError, match="'a' of group 'agents' has gone"):
+            client.post("http://agents?a")
+
+
 def test_transport_follows_each_run_of_its_coordinator_from_the_callers_thread():
     threads = set()
 

@@ -10,11 +10,12 @@ import ctypes
 import multiprocessing
 import os
 import pkgutil
+import signal
 import subprocess
 import sys
 import time
 from collections import defaultdict
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from itertools import count
 from pathlib import Path
@@ -129,6 +130,22 @@ class Fleet(ExitStack):
         self._hosts[address].nft(DROP_EVERYTHING)
         for member in self.members_on(address):
             self.kill(member)
+
+    @contextmanager
+    def cut_off(self, address, *, is_frozen):
+        """Drop a machine's traffic during the block. A frozen machine's processes stand still too."""
+        frozen = [
+            each for member in self.members_on(address) for each in self._processes[member] if is_frozen
+        ]
+        self._hosts[address].nft(DROP_EVERYTHING)
+        for process in frozen:
+            os.kill(process.pid, signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            self._hosts[address].nft("delete table inet lost")
+            for process in frozen:
+                os.kill(process.pid, signal.SIGCONT)
 
     def wait_for_exit(self, member):
         """Return the exit statuses of a member's processes."""

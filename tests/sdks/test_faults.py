@@ -1,6 +1,7 @@
 """All clients of `clients.py` call the group at once, and each has a call open on a member when it fails.
 
-GOSSIPGROUPS_RESTARTS sets the number of rolling restarts. `-s` shows each client's count of calls.
+GOSSIPGROUPS_RESTARTS sets the number of rolling restarts, and GOSSIPGROUPS_OUTAGES that of outages and of
+pauses. `-s` shows each client's count of calls.
 """
 
 import os
@@ -10,12 +11,14 @@ from collections import Counter
 import pytest
 
 RESTARTS = int(os.environ.get("GOSSIPGROUPS_RESTARTS", "1"))
+OUTAGES = int(os.environ.get("GOSSIPGROUPS_OUTAGES", "1"))
+OUTAGE_SECONDS = 5
 SECONDS_AFTER_LEAVE = 1.5
 """Held calls outlast the second for which a member that has left still accepts calls."""
 WITHOUT_REPEATS = ("http2_stream", "http2_stream_in_threads", "grpc_stream", "websocket")
 """These clients cannot tell that a call was never sent, so calls may fail until they notice a kill."""
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(1200 * RESTARTS)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(1200 * max(RESTARTS, OUTAGES))]
 
 
 def failures_among(calls):
@@ -55,6 +58,24 @@ def test_rolling_restart_loses_no_call_and_no_stream(fleet):
             assert set(fleet.wait_for_exit(member)) == {0}
             fleet.wait_until_serving(fleet.start_member(address))
     assert failures_among(fleet.calls()) == []
+
+
+def test_outages_and_pauses_lose_no_call_and_no_stream(fleet):
+    victims = fleet.members_on(fleet.far)
+    fleet.hold(victims[0])
+    evictions = 0
+    for is_frozen in [False, True] * OUTAGES:
+        since = fleet.journal.mark()
+        with fleet.cut_off(fleet.far, is_frozen=is_frozen):
+            time.sleep(OUTAGE_SECONDS)
+        for victim in victims:
+            fleet.wait_until_serving(victim)
+        views = [view for view in fleet.journal.read("view") if view["index"] > since]
+        evictions += any(victims[0] not in view["members"] for view in views)
+    fleet.release(victims[0])
+    print(f"{evictions} of {2 * OUTAGES} faults evicted the member")
+    assert failures_among(fleet.calls()) == []
+    assert evictions > 0, "the faults were too short to test anything"
 
 
 def test_kill_fails_only_the_calls_that_were_open_on_the_member(fleet):
