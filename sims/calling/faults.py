@@ -23,6 +23,7 @@ RATE = 40
 SETTLING_SECONDS = (1.0, 2.0)
 """The range of the pause before a fault. It is random, so that no fault is in step with probes or checks."""
 SLOW_SECONDS = 1.0
+OUTAGE_SECONDS = 4.0
 
 
 @asynccontextmanager
@@ -39,6 +40,14 @@ async def lose_machine(fleet: Fleet, victim: str) -> AsyncIterator[None]:
     yield
     await fleet.set_link(victim, up=True)
     await fleet.start(victim)
+
+
+@asynccontextmanager
+async def cut_off_briefly(fleet: Fleet, victim: str) -> AsyncIterator[None]:
+    await fleet.set_link(victim, up=False)
+    await trio.sleep(OUTAGE_SECONDS)
+    await fleet.set_link(victim, up=True)
+    yield
 
 
 @asynccontextmanager
@@ -68,9 +77,11 @@ class Fault:
 FAULTS = {
     "kill": Fault("killed process", kill),
     "lost": Fault("lost machine", lose_machine),
+    "outage": Fault(f"outage of {OUTAGE_SECONDS:g} s", cut_off_briefly),
     "restart": Fault("rolling restart", restart_all),
     "503": Fault("503, also to health checks", partial(answer_503, Mode.FAILING_ALL)),
     "503-calls": Fault("503, only to calls", partial(answer_503, Mode.FAILING_CALLS)),
+    "503-half": Fault("503, to half of the calls", partial(answer_503, Mode.FAILING_HALF)),
 }
 
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import random
 import sys
 import threading
 from collections.abc import Awaitable, Callable
@@ -30,6 +31,7 @@ class Mode(StrEnum):
     """The requests that a member answers with 503."""
 
     HEALTHY = "none"
+    FAILING_HALF = "half"
     FAILING_CALLS = "calls"
     FAILING_ALL = "all"
 
@@ -60,7 +62,8 @@ class Application:
         return HTTPStatus.NOT_FOUND if self.is_stopping else HTTPStatus.OK
 
     async def _work(self) -> HTTPStatus:
-        if self.mode is not Mode.HEALTHY:
+        is_spared = self.mode is Mode.FAILING_HALF and random.random() < 0.5
+        if self.mode is not Mode.HEALTHY and not is_spared:
             return HTTPStatus.SERVICE_UNAVAILABLE
         await asyncio.sleep(CALL_SECONDS)
         return HTTPStatus.OK
