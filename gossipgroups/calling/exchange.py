@@ -2,21 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Callable
 from functools import lru_cache
 from typing import Any, TypeGuard
 
-from gossipgroups.calling.arguments import check_key, check_target
-from gossipgroups.calling.choice import Member, Need, Where, both, find_accepted
+from gossipgroups.calling.destination import Destination, Route
 from gossipgroups.calling.health import Failure, describe_error, failure_of_status
-from gossipgroups.calling.named import NamedMember
-from gossipgroups.calling.router import Call, Router
+from gossipgroups.calling.router import Call
 from gossipgroups.calling.sessions import SESSION_HEADER, find_session, prefix_of, remove_prefix
 from gossipgroups.calling.unsent import shows_failed_connect
 from gossipgroups.calling.uploads import watch_upload
 from gossipgroups.errors import CoordinatorClosed
-from gossipgroups.ownership import OwnedKey
 from gossipgroups.protocol.ids import Address
 from gossipgroups.reactor.futures import Future
 
@@ -37,22 +33,6 @@ def _url_at(http: Any, scheme: str, address: Address, target: bytes) -> Any:
     return http.URL(f"{scheme}://{address}{target.decode('ascii')}")
 
 
-@dataclass(slots=True)
-class Route:
-    """What the requests of one transport share."""
-
-    router: Router
-    host: str
-    where: Where | None
-    key: Callable[[Any], OwnedKey | None] | None
-    has_default_pools: bool
-    to: Callable[[Any], object] | None = None
-    session_posts: dict[Call, str] = field(default_factory=dict)
-    """The sent, open POSTs that belong to an MCP session, with its id."""
-    closes: int = 0
-    """How often the transport was closed. Like httpx's own, it can be used again afterwards."""
-
-
 class Exchange:
     """One request, from the first choice of a member until its response is closed.
 
@@ -71,12 +51,8 @@ class Exchange:
             )
         self.http = http
         self._route, self._router, self._request, self._clock = route, route.router, request, clock
-        self._tried: list[Member] = []
-        key = None if route.key is None else check_key(route.key(request))
-        target = None if route.to is None else check_target(route.to(request))
-        self._need = Need(both(route.where, target) if callable(target) else route.where, key, self._tried)
-        self._named = NamedMember(route.router, target, route.where) if isinstance(target, str) else None
-        self._session: str | None = find_session(request.headers.raw)
+        self._destination = Destination(route, request)
+        self._session = self._destination.session
         self._timeouts: dict[str, float | None] = request.extensions.get("timeout", {})
         patience = self._timeouts.get("connect")
         self._patience = DEFAULT_PATIENCE if patience is None else patience
@@ -85,7 +61,6 @@ class Exchange:
         self._may_stop_tracing = route.has_default_pools and "trace" not in request.extensions
         self._has_plain_body = isinstance(request.stream, http.ByteStream)
         self._is_repeatable = request.method in ("GET", "HEAD") and self._has_plain_body
-        self._refusing: set[Member] = set()
         self._connect_timeout = FIRST_CONNECT_TIMEOUT
         self._last_error: Exception | None = None
         self._closes = route.closes
@@ -102,15 +77,16 @@ class Exchange:
         """Open `call`, or return what to wait for before trying again. Raises if the request has failed."""
         changed, now = self._router.changed, self._clock()
         try:
-            member = self._find_member(now)
+            member = self._destination.find(now)
         except CoordinatorClosed as error:
             raise self._last_error or self._cannot_call(str(error)) from error
         if self._is_closed:
             raise self._last_error or self._cannot_call("the client was closed while the request waited")
         if member is None:
             return self._wait_for_member(changed, now)
-        self._is_pinned = self._named is not None or self._holds_session(member)
-        self.call = self._router.begin(member, self._need, now, is_patient=self._is_patient_once_sent())
+        self._is_pinned = self._destination.is_pinned_to(member)
+        is_patient = self._is_patient_once_sent()
+        self.call = self._router.begin(member, self._destination.need, now, is_patient=is_patient)
         self._connect_timeout = max(self._connect_timeout, member.connect_timeout)
         self._is_connecting = self._has_sent = False
         self._step_started = now
@@ -170,8 +146,8 @@ class Exchange:
         if not self._is_members_error(error):
             return False
         self._last_error = error
-        self._tried.append(self.call.member)
-        has_attempts = len(self._tried) < ATTEMPTS
+        self._destination.tried.append(self.call.member)
+        has_attempts = len(self._destination.tried) < ATTEMPTS
         if not self._is_unsent(error):
             self._deadline = self._clock() + self._patience  # the reply may have been awaited for long
             return has_attempts and self._is_safe_to_repeat(error)
@@ -184,7 +160,7 @@ class Exchange:
                 return self.remaining > 0  # another member's 404 would end a session that may be intact
         is_silent = is_timeout or self.call.lost.done()
         if not is_silent or self.remaining <= 0:
-            self._refusing.add(self.call.member)
+            self._destination.refusing.add(self.call.member)
         return has_attempts or self.remaining > 0
 
     # From the reply on.
@@ -238,64 +214,34 @@ class Exchange:
     def _is_closed(self) -> bool:
         return self._route.closes != self._closes
 
-    def _find_member(self, now: float) -> Member | None:
-        members = self._router.members()
-        if self._refusing:
-            members = [member for member in members if member not in self._refusing]
-        issuer = None if self._session is None else self._find_issuer(self._session, members)
-        if self._named is not None and (issuer is None or issuer.name != self._named.name):
-            member = self._named.find()
-            return None if member in self._refusing else member
-        if issuer is not None or self._awaits_issuer():
-            return issuer
-        return self._router.choose(members, self._need, now)
-
     def _wait_for_member(self, changed: Future[None], now: float) -> Future[Any]:
         """Return what a request without a member waits for, or raise if it should not wait."""
-        has_time = now < self._deadline
-        if self._last_error is not None:
-            may_return = any(member in self._tried for member in self._router.awaited())
-            if not (may_return and has_time):
-                raise self._last_error
-        if self._named is not None:
-            news = self._named.investigate(changed)
-            if self._named.is_gone or not has_time:
-                raise self.http.ConnectError(self._named.explain_absence())
+        destination, has_time = self._destination, now < self._deadline
+        if self._last_error is not None and not (has_time and destination.awaits_tried_member()):
+            raise self._last_error
+        if destination.named is not None:
+            news = destination.named.investigate(changed)
+            if destination.named.is_gone or not has_time:
+                raise self.http.ConnectError(destination.named.explain_absence())
             return news
         if has_time:
             return changed
-        if self._awaits_issuer():
+        if destination.awaits_issuer():
             raise self._cannot_call("the member of the MCP session has stopped answering; nothing was sent")
         self._router.count_no_member()
-        raise self.http.ConnectError(self._router.explain_absence(self._need.where))
+        raise self.http.ConnectError(self._router.explain_absence(destination.need.where))
 
     def _cannot_call(self, reason: str) -> Exception:
         error: Exception = self.http.ConnectError(f"cannot call group {self._router.group!r}: {reason}")
         return error
-
-    def _awaits_issuer(self) -> bool:
-        return self._session is not None and any(map(self._holds_session, self._router.awaited()))
-
-    def _find_issuer(self, session: str, members: Sequence[Member]) -> Member | None:
-        """Return a session's member. If that is gone, another's 404 tells the client to start anew."""
-        # A tool that is finishing on a member that has left may still need the client's answers.
-        for call, its_session in self._route.session_posts.copy().items():
-            if its_session == session and call.member not in self._refusing and not call.lost.done():
-                return call.member
-        issuers = [member for member in members if self._holds_session(member)]
-        accepted, _ = find_accepted(issuers, self._route.where)
-        return accepted[0] if accepted else None
 
     def _note_session_post(self) -> None:
         """Call this only after sending, or unsent POSTs would keep each other with a member that is gone."""
         if self._session is not None and self._request.method == "POST":
             self._route.session_posts[self.call] = self._session
 
-    def _holds_session(self, member: Member) -> bool:
-        return self._session is not None and self._session.startswith(prefix_of(member.name))
-
     def _is_patient_once_sent(self) -> bool:
-        is_last_attempt = len(self._tried) + 1 >= ATTEMPTS
+        is_last_attempt = len(self._destination.tried) + 1 >= ATTEMPTS
         return self._is_pinned or is_last_attempt or not self._is_repeatable
 
     def _may_stay_silent(self, status: int) -> bool:

@@ -10,6 +10,8 @@ import pytest
 from httpx2.websockets import WebSocketNetworkError
 
 from gossipgroups.calling import Clients
+from gossipgroups.calling.choice import Need
+from gossipgroups.calling.router import Router
 from gossipgroups.errors import first_exception
 from tests.calling import world as world_module
 from tests.calling.world import GROUP, client_of, reply, simulated
@@ -192,3 +194,21 @@ async def test_conversation_waits_for_its_member_during_an_outage(world, header)
     world.later(0.5, world.serve, "b", app_of("b"))
     interrupt(world, "cut", "a")
     assert await world.call(program) == "a"
+
+
+@pytest.mark.parametrize("has_patient_call", [False, True])
+@simulated
+async def test_get_in_a_thread_waits_if_its_end_would_cut_off_a_patient_call(world, has_patient_call):
+    """Threads are woken by shutting down every socket to the address."""
+
+    async def program(coordinator):
+        router = Router(coordinator, GROUP, ends_calls_together=True)
+        (member,) = router.members()
+        get = router.begin(member, Need(), 0.0, is_patient=False)
+        router.begin(member, Need(), 0.0, is_patient=has_patient_call)
+        await anyio.sleep(FAULT_AT + OUTAGE + 3)
+        return get.lost.done()
+
+    world.serve("a")
+    interrupt(world, "cut", "a")
+    assert await world.call(program) is not has_patient_call
