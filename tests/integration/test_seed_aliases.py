@@ -7,6 +7,7 @@ import pytest
 import trio
 
 import gossipgroups as gg
+from gossipgroups.testing import Line, Uniform
 from sims.harness.coordinators import open_coordinators
 from sims.jobs.fleet.aliases import ALIAS_KINDS, Aliases
 
@@ -16,9 +17,9 @@ GROUPS = [str(number).ljust(250, "x") for number in range(480)]
 
 
 @asynccontextmanager
-async def aliased_seed(kind, **options):
+async def aliased_seed(kind, line=Line(), **options):
     """Yield hosts on which "seed" runs, and its alias."""
-    async with open_coordinators(1, ()) as hosts:
+    async with open_coordinators(1, (), line) as hosts:
         for number, name in enumerate(("seed", "worker", "next"), 1):
             hosts.network.name(name, f"10.0.0.{number}")
         hosts.network._udp.translation = aliases = Aliases(kind, 7946)
@@ -56,6 +57,22 @@ async def test_new_seed_behind_the_alias_of_a_live_one_is_found_promptly(kind, a
         hosts.network._udp.translation._machines[alias] = "10.0.0.3"
         await trio.sleep(1.4)
         assert {node.name for node in worker.nodes()} == {"seed", "worker", "next"}
+
+
+@pytest.mark.parametrize("latency", [0.0005, 0.1])
+@pytest.mark.parametrize("keys", [None, KEYS], ids=["plain", "encrypted"])
+async def test_running_node_meets_a_new_seed_behind_a_proxy_without_drops(keys, latency, autojump_clock):
+    options = {"keys": keys, "config": gg.Config.wan()}
+    line = Line(latency=Uniform(0.9 * latency, 1.1 * latency))
+    async with aliased_seed("proxy", line, **options) as (hosts, alias):
+        worker = await hosts.start("worker", seeds=[alias], **options)
+        await worker.create_group("g")
+        await hosts.stop("seed").exited.wait()
+        seed = await hosts.start("next", seeds=["next"], **options)
+        hosts.network._udp.translation._machines[alias] = "10.0.0.3"
+        await trio.sleep(15)
+        assert "g" in seed.get_groups()
+        assert drops(hosts) == 0
 
 
 async def test_cookie_from_an_alias_is_accepted_once(autojump_clock):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from itertools import count
 
 import pytest
 from hypothesis import given
@@ -351,6 +352,29 @@ def test_seed_may_offer_a_repair_at_its_alias_just_after_the_start() -> None:
     offer = Buckets(*[0] * len(Buckets._fields))
     assert rig.deliver(1, offer, source=alias, now=1.0) is None
     assert rig.deliver(1, offer, source=alias, now=60.0) == "elsewhere"
+
+
+def test_running_node_may_repair_through_the_proxy_at_which_it_greeted_a_new_seed():
+    rig, proxy = Rig(), an_address(50)
+    proof = Proof(rig.filter._cookies.make(Peer(an_id(3), proxy), 0.0))
+    offer = Buckets(*[0] * len(Buckets._fields))
+    assert rig.deliver(3, proof, source=proxy) is None
+    rig.replica.merge(a_node(3))
+    assert rig.deliver(3, offer, source=proxy, now=1.0) is None
+    assert rig.deliver(3, source=proxy, now=1.0) == "elsewhere", "only repairs and replies are tolerated"
+    assert rig.deliver(3, offer, source=an_address(77), now=1.0) == "elsewhere"
+    assert rig.deliver(3, offer, source=proxy, now=60.0) == "elsewhere"
+
+
+@pytest.mark.parametrize(("pause", "reason"), [(1.0, None), (60.0, "elsewhere")])
+def test_direct_path_of_a_start_neither_closes_nor_reopens_the_other(pause, reason):
+    rig, alias = Rig(), an_address(50)
+    offer = Buckets(*[0] * len(Buckets._fields))
+    for source, now in (alias, 0.0), (an_address(3), pause):
+        proof = Proof(rig.filter._cookies.make(Peer(an_id(3), source), now))
+        assert rig.deliver(3, proof, offer, source=source, now=now) is None
+    rig.replica.merge(a_node(3))
+    assert rig.deliver(3, offer, source=alias, now=pause) == reason
 
 
 @pytest.mark.parametrize(
@@ -827,6 +851,56 @@ def test_clone_behind_an_alias_does_not_cut_off_its_original(step):
     rig.wire.run(5)
     assert rig.worker.stats.refused["replayed"] == 0
     assert rig.wire.agree()
+
+
+class NewSeedRig(AliasRig):
+    """The alias leads to a seed that the worker does not know. It has sent a cookie, and been greeted."""
+
+    SEED = a_node(7)
+
+    def __init__(self):
+        super().__init__()
+        self.numbers = count(1)
+        assert self.wire.run_until(self.take_pings, within=60)
+        self.deliver(Cookie(self.ping.number, b"a cookie"), source=self.ALIAS)
+        assert self.take_pings()
+
+    def take_sent(self, target):
+        """Remove and return the sections that were sent to an address."""
+        datagrams = [datagram for _, _, datagram, address in self.wire.sent if address == target]
+        self.wire.sent[:] = [entry for entry in self.wire.sent if entry[3] != target]
+        return [section for datagram in datagrams for section in opened(datagram).sections]
+
+    def take_pings(self):
+        pings = [section for section in self.take_sent(self.ALIAS) if isinstance(section, Ping)]
+        if pings:
+            self.ping = pings[-1]
+        return pings
+
+    def deliver(self, section, *, source):
+        header = Header(self.SEED.node_id, self.worker.node_id, next(self.numbers))
+        reason = self.receive(sealed_as(header, section), source)
+        self.wire.turn(self.worker)
+        return reason
+
+
+def test_ack_from_a_new_seeds_alias_is_accepted_after_its_register_has_overtaken_it():
+    rig = NewSeedRig()
+    assert rig.deliver(Rumours([rig.SEED.packed]), source=rig.SEED.address) is None
+    assert rig.SEED.node_id in rig.worker.state.live
+    assert rig.deliver(Ack(rig.ping.number, 0), source=rig.ALIAS) is None
+
+
+def test_only_the_meeting_with_a_seed_is_answered_through_its_alias():
+    rig = NewSeedRig()
+    rig.deliver(Ack(rig.ping.number, rig.worker.state.replica.digest), source=rig.ALIAS)
+    rig.take_sent(rig.ALIAS)
+    poll = AckRequest(1, [Entry("unknown group", 1, 1, bytes(1))])
+    assert rig.deliver(poll, source=rig.SEED.address) is None
+    assert rig.take_sent(rig.SEED.address)
+    assert not rig.take_sent(rig.ALIAS)
+    assert rig.deliver(Ping(5, 0, 0), source=rig.SEED.address) is None
+    assert Ack in map(type, rig.take_sent(rig.ALIAS))
 
 
 def test_only_the_latest_replies_from_aliases_are_remembered():
