@@ -56,7 +56,7 @@ if SEED_SHIFT:
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
-LONG_SUITES = ("tests/compat/", "tests/docs/", "tests/integration/", "tests/sims/")
+LONG_SUITES = ("tests/checks/", "tests/compat/", "tests/docs/", "tests/integration/", "tests/sims/")
 SMOKE_TESTS = {
     "tests/docs/test_pages.py": "README.md",
     "tests/integration/test_processes.py": "",
@@ -66,6 +66,7 @@ SMOKE_TESTS = {
 """Files of the long suites with quick tests: those that are not marked, and whose id contains the text."""
 BENCHMARKS = ("calling", "cost", "loopback", "partitioner", "peers", "sealing", "soak", "speed")
 HARNESS_SUITES = (
+    "tests/checks/test_task_list.py",
     "tests/sims/experiments/",
     "tests/sims/test_invariants.py",
     "tests/sims/test_report.py",
