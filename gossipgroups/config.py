@@ -49,111 +49,122 @@ class Config:
     """
 
     probe_period: float = 1.0
-    """Interval in which every node is probed once, at two datagrams per node. Lower values detect failures
-    sooner.
+    """Interval between a node's probes. An idle node sends one ping and one ack in each interval. Lower
+    values detect failures sooner.
     """
     probe_timeout: float = 0.5
-    """Upper bound of the adaptive ack timeout, after which indirect probes start. Also applies until the RTT
-    is measured.
+    """Upper bound of the ack timeout, which is how long a probe waits before it asks relays. The ack timeout
+    starts at this value, and then adapts to the measured RTT.
     """
     probe_timeout_min: float = 0.1
     """Lower bound of the ack timeout. Lower values detect silence sooner, but short pauses then cause
     suspicions.
     """
     indirect_probes: int = 3
-    """Relays asked to probe after a missed ack. More relays reduce false suspicions under loss. With 0, every
-    lost ack causes a suspicion.
+    """Number of relays that are asked to probe a node after a missed ack. More relays reduce false suspicions
+    under loss. With 0, every lost ack causes a suspicion.
     """
     awareness_limit: int = 8
-    """Maximum local health score (Lifeguard, IV.A). A slow node multiplies its timeouts by 1 + awareness, so
-    it accuses less and detects later. 0 disables this.
+    """Maximum of awareness, the local health score (Lifeguard, IV.A). A node that is itself slow multiplies
+    its timeouts by 1 + awareness, so it accuses fewer peers and detects failures later. 0 disables this.
     """
     suspicion_multiplier: float = 4.0
-    """Sets Lifeguard's minimum suspicion timeout: this × max(1, log₁₀ n) × `probe_period`. Matters when too
-    few peers confirm a suspicion.
+    """Factor in Lifeguard's minimum suspicion timeout, which is `suspicion_multiplier` × max(1, log₁₀ n) ×
+    `probe_period`. Raising `silent_timeout` above that timeout has no effect.
     """
     suspicion_max_factor: float = 6.0
-    """Timeout of an unconfirmed suspicion, as a multiple of the minimum (Lifeguard, IV.B)."""
+    """Timeout of a suspicion that no other node confirms, as a multiple of Lifeguard's minimum suspicion
+    timeout (Lifeguard, IV.B).
+    """
     confirmations: int = 2
-    """Additional accusers required for the shortest timeout. Fewer cause more false deaths on bad links. With
-    0, one accuser suffices.
+    """Number of further nodes whose probes must fail, after the first accuser's, to confirm a suspicion.
+    Lower values cause more false deaths on bad links. With 0, one accuser suffices.
     """
     refused_timeout: float = 0.1
-    """Time to refute after two nodes found the port closed. Allow a few RTTs, because firewalls also reject
-    datagrams.
+    """Time that a suspect has to refute after two nodes have found its port closed. Allow a few RTTs, because
+    a firewall can make the port of a running node look closed.
     """
     silent_timeout: float = 0.8
-    """Time to refute a confirmed suspicion. Higher values tolerate longer pauses and detect lost machines
-    later.
+    """Time that a silent suspect has to refute after the suspicion is confirmed. Higher values tolerate
+    longer pauses, but detect lost machines later.
     """
     busy_timeout: float = 60.0
-    """How long peers keep this node while it is silent but its kernel accepts TCP connections, up to 3,600. 0
-    disables this.
+    """How long peers keep this node as a member while it sends no acks but its kernel still accepts TCP
+    connections. The largest allowed value is 3,600, and 0 disables this tolerance.
     """
     connections: int = 3
-    """Outbound TCP connections per process. More connections cover more simultaneous crashes. 0 disables them
-    and the listener.
+    """Number of outbound TCP connections per process. With more connections, more simultaneous crashes are
+    detected through TCP. 0 disables the connections and the listener.
     """
     listener_port: int = 0
     """Port of the TCP listener. 0 picks a free port."""
     local_socket: int = 1
-    """Whether to serve this user's commands on a Unix socket. With 0 or `False`, they must use the network.
+    """Whether the process answers this user's `gossipgroups` commands on a Unix socket. With 0 or `False`,
+    the commands must reach the node over UDP.
     """
     gossip_interval: float = 0.2
     """Interval between rumour retransmissions, and between batches of capability updates. Lower values
     recover from loss sooner and send more.
     """
     fanout: int = 3
-    """Peers per gossip round. Higher values mean fewer hops and more duplicates."""
+    """Number of peers that each round of gossip goes to. Higher values mean fewer hops and more duplicates.
+    """
     retransmit_multiplier: int = 4
-    """A node sends each rumour this × ⌈log₁₀(n + 1)⌉ times. Lower values save bytes and rely more on anti-
-    entropy repair.
+    """A node sends each rumour `retransmit_multiplier` × ⌈log₁₀(n + 1)⌉ times. Lower values save bytes, and
+    rely more on anti-entropy repair.
     """
     news_rate: float = 400.0
-    """Rate limit on forwarding new rumours immediately, in datagrams per second. Lower values make bursts
-    cheaper and slower.
+    """Maximum datagrams per second for forwarding new rumours immediately. Further rumours wait for the next
+    round of gossip, so lower values make a burst of changes cheaper and slower.
     """
     settle_pace: float = 0.005
-    """Window in which changes converge together. Higher values save datagrams in bursts and delay events."""
+    """Pause between a node's rounds of acknowledgements, so that changes in quick succession converge in one
+    round. Higher values save datagrams in a burst, but delay events.
+    """
     settle_retry: float = 0.05
-    """Initial delay before requesting missing acknowledgements, with backoff to ten times this. Lower values
-    recover from loss sooner, but can flood busy nodes.
+    """Time before a node first requests missing acknowledgements. Retries back off to ten times this value.
+    Lower values recover from loss sooner, but can flood busy nodes.
     """
     settle_together: int = 8
-    """When more groups than this change concurrently, they converge as one. That saves bytes. Under a steady
-    stream of changes, they separate again.
+    """When more than this number of groups change at once, nodes acknowledge them all together, which saves
+    bytes. If further changes keep that round from finishing, each group is acknowledged separately again.
     """
     convergence_deadline: float = 10.0
-    """Time after which a change is reported with `converged=False`."""
+    """Maximum wait for a change to converge. The change is then reported with `converged=False`."""
     repair_rate: float = 5.0
-    """Maximum anti-entropy repairs started per second. Higher values reconcile replicas sooner and send more.
+    """Maximum number of anti-entropy repairs that a node starts per second. Higher values reconcile replicas
+    sooner and send more.
     """
     repair_datagrams: int = 32
-    """Maximum repair replies per peer and turn. Higher values transfer a large state in fewer, larger bursts.
+    """Maximum number of datagrams that a node sends to one peer in one burst of a repair. Higher values
+    transfer a large state in fewer, larger bursts.
     """
     join_retry: float = 0.25
-    """Initial interval between attempts to contact seeds at startup, with backoff to four times this."""
+    """Time before a starting node first retries its seeds. Retries back off to four times this value."""
     seed_interval: float = 5.0
-    """Interval (±25%) between pings to seeds that are not live nodes. These never stop, so separately started
-    clusters merge, and are more frequent while no seed is live.
+    """Interval (±25%) between pings to each seed that is not a live node. The pings never stop, so that
+    clusters that started separately merge. They are more frequent while no seed is live.
     """
     reach_interval: float = 1.0
-    """Mean interval at which the cluster as a whole pings each remembered dead node, to heal partitions. Ten
-    times longer if its port was closed.
+    """Mean interval between the pings that each dead node is sent by all nodes together, so that partitions
+    heal. The interval is ten times as long if the dead node's port was closed.
     """
     leave_timeout: float = 2.0
     """Maximum wait at shutdown for peers to acknowledge the leave."""
     drain_timeout: float = 10.0
     """Maximum wait at shutdown for cancelled jobs and accepted requests to end, before the leave."""
     return_timeout: float = 6.0
-    """How much longer this node's open calls wait for a member that was declared dead by silence alone.
-    Higher values survive longer outages, and end the calls to a lost machine later. 0 ends them at once.
+    """How long this node's open calls wait for a member that was declared dead only because it was silent.
+    Higher values let calls survive longer outages, but end the calls to a lost machine later. With 0, the
+    calls end at once.
     """
     stall_tolerance: float = 0.05
-    """Wake-up delay that counts as a stall. Time beyond it does not count towards peers' timeouts."""
+    """A node that wakes up later than planned by more than this has stalled. It does not count the stall
+    towards the time for which its peers have been silent.
+    """
     forget_after: float = 86_400.0
-    """Lifetime of dead nodes and other tombstones. Lower values save memory under churn, but a node
-    partitioned for longer can resurrect deleted groups.
+    """How long a node remembers dead nodes and other tombstones. Lower values save memory under churn, but a
+    node that is partitioned for longer than this can resurrect deleted groups.
     """
 
     def __post_init__(self) -> None:
