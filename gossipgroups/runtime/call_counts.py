@@ -1,13 +1,16 @@
-"""Counts the calls that a coordinator's transports and `Clients` make to members, for `stats()`."""
+"""Counts the calls that a coordinator's transports and `Clients` make to members, for those who watch it."""
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Collection
 from dataclasses import dataclass, field
+from math import inf
 from threading import RLock
-from typing import Any, Literal, Protocol, get_args
+from typing import Any, Literal, NamedTuple, Protocol, get_args
 from weakref import WeakSet
 
+from gossipgroups.clocks import monotonic
 from gossipgroups.protocol.snapshot import Snapshot
 
 Outcome = Literal["succeeded", "failed", "outage", "cancelled"]
@@ -16,6 +19,8 @@ MAX_DEPARTED = 32
 """Ids can change with every restart, so only this many more members than a group has keep their counts.
 The same holds for groups.
 """
+MAX_RECENT = 20
+"""The number of a member's latest outcomes that are kept. Its totals would hide a fault that is new."""
 
 
 class Caller(Protocol):
@@ -29,10 +34,26 @@ class Caller(Protocol):
         """Return the ids of the members that its calls currently avoid."""
 
 
+class RecentCalls(NamedTuple):
+    """How the latest calls to one group went."""
+
+    outcomes: dict[str, tuple[Outcome, ...]]
+    """Each member's latest outcomes, the oldest first."""
+    no_member_age: float
+    """Seconds since a call last found no suitable member, or infinity."""
+
+
+@dataclass(slots=True)
+class _MemberCounts:
+    totals: dict[Outcome, int] = field(default_factory=lambda: dict.fromkeys(OUTCOMES, 0))
+    recent: deque[Outcome] = field(default_factory=lambda: deque(maxlen=MAX_RECENT))
+
+
 @dataclass(slots=True)
 class _GroupCounts:
-    attempts: dict[str, dict[Outcome, int]] = field(default_factory=dict)
+    attempts: dict[str, _MemberCounts] = field(default_factory=dict)
     no_member: int = 0
+    no_member_at: float = -inf
 
 
 class CallCounts:
@@ -42,6 +63,11 @@ class CallCounts:
         self._lock = RLock()
         self._groups: dict[str, _GroupCounts] = {}
         self._callers: WeakSet[Caller] = WeakSet()
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether no group has been called."""
+        return not self._groups
 
     def add_caller(self, caller: Caller, snapshot: Snapshot) -> None:
         """Include a caller's avoided members in the report, for as long as it exists."""
@@ -55,13 +81,17 @@ class CallCounts:
             attempts = self._counts_of(group, snapshot).attempts
             if member not in attempts:
                 _make_room(attempts, snapshot.views.get(group, ()))
-                attempts[member] = dict.fromkeys(OUTCOMES, 0)
-            attempts[member][outcome] += 1
+                attempts[member] = _MemberCounts()
+            counts = attempts[member]
+            counts.totals[outcome] += 1
+            counts.recent.append(outcome)
 
     def count_no_member(self, group: str, snapshot: Snapshot) -> None:
         """Count a call that failed because no member was suitable."""
         with self._lock:
-            self._counts_of(group, snapshot).no_member += 1
+            counts = self._counts_of(group, snapshot)
+            counts.no_member += 1
+            counts.no_member_at = monotonic()
 
     def report(self) -> dict[str, dict[str, Any]]:
         """Return a copy of the counts for each group, with the members that any caller avoids."""
@@ -69,7 +99,7 @@ class CallCounts:
             callers = list(self._callers)
             report: dict[str, dict[str, Any]] = {
                 group: {
-                    "attempts": {member: dict(outcomes) for member, outcomes in counts.attempts.items()},
+                    "attempts": {member: dict(each.totals) for member, each in counts.attempts.items()},
                     "no_member": counts.no_member,
                 }
                 for group, counts in self._groups.items()
@@ -80,6 +110,17 @@ class CallCounts:
         for group, entry in report.items():
             entry["avoided"] = sorted(avoided.get(group, ()))
         return report
+
+    def recent(self) -> dict[str, RecentCalls]:
+        """Return the latest outcomes for each group."""
+        with self._lock:
+            return {
+                group: RecentCalls(
+                    {member: tuple(each.recent) for member, each in counts.attempts.items()},
+                    monotonic() - counts.no_member_at,
+                )
+                for group, counts in self._groups.items()
+            }
 
     def _counts_of(self, group: str, snapshot: Snapshot) -> _GroupCounts:
         if group not in self._groups:

@@ -102,6 +102,75 @@
     find("jobs").scrollTop = scrollTop;
   };
 
+  // Each outcome has a shape as well as a colour.
+  const MARKS = { succeeded: "·", failed: "!", outage: "×", cancelled: "?" };
+  const mark = (outcome) => make("span", MARKS[outcome], { "data-outcome": outcome, title: outcome });
+
+  const calledMember = ({ member_id, address, problem, attempts, recent }, outcomes) =>
+    within(
+      make("tr"),
+      within(
+        make("th", "", { scope: "row" }),
+        make("span", member_id),
+        ...(problem ? [" ", make("strong", problem, { class: "is-bad" })] : []),
+        make("div", address ?? "no port", { class: "faint" }),
+      ),
+      ...outcomes.map((outcome) => make("td", (attempts[outcome] ?? 0).toLocaleString("en"))),
+      within(make("td", "", { class: "recent" }), ...recent.map(mark)),
+    );
+
+  const calledGroup = ({ group_id, no_member, lacks_member, count: size, members }, outcomes) => {
+    const when = lacks_member ? "the latest within the last minute" : "none in the last minute";
+    const absence = `${count(no_member, "call")} found no suitable member, ${when}.`;
+    const heading = (...parts) => within(make("th", "", { scope: "col" }), ...parts);
+    const headings = [heading("member"), ...outcomes.map((name) => heading(mark(name), ` ${name}`)), heading("recent, newest last")];
+    const table = within(
+      make("table"),
+      within(make("thead"), within(make("tr"), ...headings)),
+      within(make("tbody"), ...members.map((row) => calledMember(row, outcomes))),
+    );
+    return within(
+      make("div", "", { class: "group" }),
+      within(make("h3", `${group_id} `), make("span", count(size, "member"))),
+      ...(no_member ? [make("p", absence, { class: lacks_member ? "is-bad" : "faint" })] : []),
+      ...(size ? [within(make("div", "", { class: "attempts", "data-id": group_id, tabindex: 0 }), table)] : []),
+      ...more(size - members.length, "member"),
+    );
+  };
+
+  const NO_CALLS =
+    "This process has called no member, so this page cannot tell whether calls succeed. " +
+    "Open the page of a process that makes calls, or run “gossipgroups check” to test the members' ports.";
+
+  // A redraw replaces the tables, so it must restore their scroll positions, and the focus.
+  const drawCalls = ({ calls, called_count, outcomes, groups }) => {
+    const hasPorts = groups.some(({ members }) => members.some(({ capabilities }) => capabilities?.port));
+    find("calls-section").hidden = !called_count && !hasPorts;
+    const tables = () => [...find("calls").querySelectorAll(".attempts")];
+    const scrolled = new Map(tables().map((table) => [table.dataset.id, [table.scrollLeft, table.scrollTop]]));
+    const focused = document.activeElement?.closest(".attempts")?.dataset.id;
+    draw("calls", [calls, called_count], () =>
+      called_count
+        ? [...calls.map((row) => calledGroup(row, outcomes)), ...more(called_count - calls.length, "group")]
+        : [make("p", NO_CALLS, { class: "faint" })],
+    );
+    for (const table of tables()) {
+      table.scrollTo(...(scrolled.get(table.dataset.id) ?? [0, 0]));
+      if (table.dataset.id === focused) table.focus({ preventScroll: true });
+    }
+  };
+
+  const callsNotice = (calls) => {
+    const names = (rows) => rows.map(({ group_id }) => printable(group_id)).join(", ");
+    const lacking = calls.filter((row) => row.lacks_member);
+    const failing = calls.filter((row) => row.problem_count);
+    const failingCount = failing.reduce((sum, row) => sum + row.problem_count, 0);
+    return [
+      ...(lacking.length ? [`Calls find no suitable member in ${names(lacking)}.`] : []),
+      ...(failing.length ? [`Calls fail on ${count(failingCount, "member")} of ${names(failing)}.`] : []),
+    ].join(" ");
+  };
+
   const historyItem = ({ time, event, text }) => {
     const isBad = BAD.has(event) || text.endsWith("(failed)") || text.endsWith("(not converged)");
     const line = make("span", text, { class: isBad ? "is-bad" : event === "NodeSuspected" ? "is-suspect" : "" });
@@ -152,7 +221,7 @@
       stopped: "This coordinator has stopped. Showing its last known state.",
     };
     const unreachable = "Peers cannot reach this node at its advertised address.";
-    const notice = notices[state.phase] ?? (state.reachable ? "" : unreachable);
+    const notice = notices[state.phase] ?? (state.reachable ? callsNotice(state.calls) : unreachable);
     find("notice").hidden = !notice;
     if (find("notice").textContent !== notice) find("notice").textContent = notice;
     if (!state.counts) return;
@@ -183,6 +252,7 @@
     find("jobs-section").hidden = !job_count;
     find("jobs-summary").textContent = attention_count ? `${count(attention_count, "needs", "need")} attention` : "";
     drawJobs(jobs, job_count);
+    drawCalls(state);
     draw("history", history, () => [...history].reverse().map(historyItem));
     newestShown = history.length ? history[history.length - 1].time : 0;
     find("convergence").textContent = summary(convergence);

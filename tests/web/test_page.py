@@ -23,6 +23,7 @@ from gossipgroups.web.server import Server, guard
 from tests.cli.test_commands import ESCAPES, IN_A_TERMINAL, running
 from tests.support.browser import WAIT, chromium, console_messages, emulate
 from tests.support.waiting import address_of, free_port, wait_until
+from tests.web.test_calls import client_of, join, named_in_query
 
 pytestmark = pytest.mark.usefixtures("untraced")
 
@@ -144,6 +145,31 @@ def test_page_shows_which_member_runs_each_job(browser):
             assert "gossipgroups.claims" not in get(url + path).text
         assert "gossipgroups_groups 1.0" in get(f"{url}metrics").text
         assert "gossipgroups.claims" not in browser.find_element("tag name", "main").text
+        assert console_messages(browser) == []
+
+
+@pytest.mark.long
+def test_page_shows_this_process_s_calls_and_admits_that_it_has_none(browser, monkeypatch):
+    monkeypatch.setattr("gossipgroups.web.live.CALLS_INTERVAL", 0.1)
+    with a_coordinator("host-1") as one, serving(one) as url:
+        emulate(browser, 360, 800)
+        browser.get(url)
+        wait_for_text(browser, "groups", "No groups.")
+        assert not browser.find_element("id", "calls-section").is_displayed()
+        join(one, ["alpha", HTML])
+        wait_for_text(browser, "calls", "cannot tell whether calls succeed")
+        assert browser.find_element("id", "calls-section").is_displayed()
+        with client_of(one, {HTML: 503}, to=lambda request: named_in_query(request) or HTML) as client:
+            client.post("/?alpha")
+            for _ in range(5):
+                client.post("/")
+            wait_for_text(browser, "calls", f"{HTML} avoided127.0.0.1:80", "×××××", "alpha")
+            wait_for_text(browser, "notice", "Calls fail on 1 member of agents.")
+        with client_of(one, {}, where=lambda *_: False) as client, pytest.raises(httpx.ConnectError):
+            client.post("/")
+        wait_for_text(browser, "notice", "Calls find no suitable member in agents.")
+        wait_for_text(browser, "calls", "1 call found no suitable member")
+        assert browser.execute_script("return document.documentElement.scrollWidth") <= 360
         assert console_messages(browser) == []
 
 
