@@ -9,6 +9,7 @@ import json
 import os
 import signal
 import subprocess
+import sys
 from base64 import b64encode
 from pathlib import Path
 from typing import Any
@@ -17,7 +18,7 @@ import pytest
 
 from tests.support.hosts import PROGRAM, Host, Lab
 from tests.support.local_socket import wait_for_local_socket
-from tests.support.process import Process
+from tests.support.process import Process, spawned
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.extended  # CI runs tests/cli/test_check.py
@@ -73,6 +74,37 @@ def test_dropping_firewall_is_detected(lab: Lab, where: int) -> None:
     assert "firewall" in check(hosts[1], *SEED)
     if where == 0:
         assert "local firewall" in check(hosts[0])["firewall"]
+
+
+AGENTS = """
+import signal, socket, gossipgroups
+
+listener = socket.create_server(("", 20000))
+with gossipgroups.get_coordinator("gossip://10.5.0.1:7946", "host") as coordinator:
+    joins = [
+        coordinator.join_group("agents", {"port": 20000 + number}, create=True, member_id=f"m{number}")
+        for number in range(303)
+    ]
+    for join in joins:
+        join.get()
+    open("joined", "w").close()
+    signal.pause()
+"""
+
+
+def test_each_of_300_members_behind_a_firewall_is_named(lab, tmp_path):
+    one, other = two_hosts(lab)
+    one.nft("add table inet t\nadd chain inet t in { type filter hook input priority 0; }")
+    one.nft("add rule inet t in tcp dport 20002 reject with icmpx type admin-prohibited")
+    one.nft("add rule inet t in tcp dport 20003-20302 drop")
+    with spawned(*one.within, sys.executable, "-c", AGENTS, cwd=tmp_path):
+        wait_until((tmp_path / "joined").exists)
+        report = subprocess.check_output([*other.within, *PROGRAM, "check", *SEED], text=True)
+    assert "the published ports of 1 of 303 member(s) accept connections" in report
+    assert "is refused for 'm1' at 10.5.0.1:20001." in report
+    assert "is rejected for 'm2' at 10.5.0.1:20002." in report
+    [silent] = [line for line in report.splitlines() if "published port times out" in line]
+    assert silent.count(" at 10.5.0.1:") == 300
 
 
 def test_rejecting_firewall_is_located(lab: Lab) -> None:

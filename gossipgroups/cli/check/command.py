@@ -26,7 +26,8 @@ from gossipgroups.cli.check.cluster import (
 from gossipgroups.cli.check.contacts import Contact, DeliveryError, ProbeSettings, diagnose_contact
 from gossipgroups.cli.check.findings import Finding, Level
 from gossipgroups.cli.check.machine import diagnose_machine
-from gossipgroups.cli.check.probing import contact_all, try_listeners
+from gossipgroups.cli.check.ports import diagnose_ports, find_published_ports
+from gossipgroups.cli.check.probing import contact_all, try_listeners, try_ports
 from gossipgroups.cli.check.questions import ProbeKind
 from gossipgroups.cli.check.reading import Clocks, read_machine
 from gossipgroups.cli.check.running import (
@@ -153,7 +154,7 @@ async def diagnose(connection: Connection, selector: str | None) -> list[Finding
     findings += diagnose_start(survey.start, node)
     findings += _diagnose_own_address(survey)
     findings += _diagnose_peers(survey)
-    findings += await _diagnose_cluster(survey)
+    findings += await _diagnose_cluster(survey, [candidate.state for candidate in candidates])
     return findings
 
 
@@ -403,8 +404,8 @@ def _diagnose_peers(survey: _Survey) -> Iterator[Finding]:
             yield from diagnose_lost(name, contacts[address], settings, is_known=survey.is_known(address))
 
 
-async def _diagnose_cluster(survey: _Survey) -> list[Finding]:
-    """Fetch the cluster's state from the seeds that replied, and test the TCP listeners that it names."""
+async def _diagnose_cluster(survey: _Survey, local_states: list[Fields]) -> list[Finding]:
+    """Fetch the cluster's state from the seeds that replied, and test the TCP ports that it names."""
     connection, node, bound = survey.connection, survey.node, survey.bound
     seeds = survey.start.addresses()
     replied = [seed for seed in seeds if _is_peer(survey.contacts[seed], node)]
@@ -420,6 +421,9 @@ async def _diagnose_cluster(survey: _Survey) -> list[Finding]:
     peers = choose_listeners(snapshots, node)
     outcomes = await try_listeners(bound._replace(port=0), peers, connection.cluster, survey.ring)
     findings += diagnose_listeners(outcomes)
+    if snapshots and (ports := find_published_ports(snapshots[0], local_states)):
+        reached = await try_ports(bound._replace(port=0), ports, connection.cluster, survey.ring)
+        findings += diagnose_ports(ports, reached)
     detected_address = survey.advertised if connection.advertise is None else None
     findings += diagnose_views(views, node, survey.settings, detected_address)
     return findings

@@ -36,6 +36,7 @@ class Cause(StrEnum):
     NAME = "name"
     NODE = "node"
     NOBODY = "nobody"
+    PORT = "port"
     ROUTE = "route"
     SLOW = "slow"
     SPLIT = "split"

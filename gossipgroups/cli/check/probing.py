@@ -11,12 +11,13 @@ import os
 import random
 import socket
 import sys
-from collections.abc import AsyncIterator, Collection
+from collections.abc import AsyncIterator, Collection, Iterable
 from contextlib import asynccontextmanager, suppress
 
 import trio
 
 from gossipgroups.cli.check.contacts import HEADERS, Contact, DeliveryError, Tcp
+from gossipgroups.cli.check.ports import PublishedPort
 from gossipgroups.cli.check.questions import Probe, ProbeCodec, ProbeKind, Reply
 from gossipgroups.config import TARGET_DATAGRAM_BYTES
 from gossipgroups.protocol.ids import Address
@@ -45,6 +46,12 @@ LOSS_SAMPLES = 20
 """Number of probes sent in a burst to measure packet loss."""
 MTU_PROBE_SIZES = range(128, TARGET_DATAGRAM_BYTES, 32)
 """Datagram sizes to try if a full-size one cannot be delivered unfragmented."""
+PORTS_TIMEOUT = 5.0
+"""Seconds for testing all published ports."""
+MAX_CONNECTS, SPARE_DESCRIPTORS = 512, 64
+"""Limit on concurrent connections to published ports, and the file descriptors that they leave unused."""
+MAX_CONCURRENT_PROBES = 128
+"""The replies to more could overflow the receive buffer."""
 
 # From linux/in.h: sets "don't fragment", and ignores the cached path MTU.
 _IP_PMTUDISC_PROBE = 3
@@ -85,9 +92,7 @@ async def try_listeners(
     outcomes: dict[NodeRegister, Tcp] = {}
 
     async def try_listener(peer: NodeRegister, listener: Address) -> None:
-        probe = Probe(ProbeKind.OURS, peer.address)
-        await prober.probe_all([probe], FOLLOW_UP_TIMEOUT)
-        if any(reply.node_id == peer.node_id for reply in prober.replies.get(probe, ())):
+        if await _replies(prober, peer):
             # Long enough for one retransmission of the handshake.
             outcomes[peer] = await _connect(bound, listener, REPLY_TIMEOUT, is_marked=peer.is_listener_marked)
 
@@ -96,6 +101,54 @@ async def try_listeners(
             if peer.listener is not None and family(peer.address) == family(bound):
                 nursery.start_soon(try_listener, peer, peer.listener)
     return outcomes
+
+
+async def try_ports(
+    bound: Address, ports: Iterable[PublishedPort], cluster: str, ring: KeyRing | None
+) -> dict[Address, Tcp]:
+    """Connect to published ports, and send nothing. Raises `OSError`.
+
+    Like `try_listeners`, this omits nodes that do not reply over UDP. It ends within `PORTS_TIMEOUT`.
+    """
+    outcomes: dict[Address, Tcp] = {}
+    addresses_of: dict[NodeRegister, dict[Address, None]] = {}
+    for port in ports:
+        if family(port.address) == family(bound):
+            addresses_of.setdefault(port.node, {})[port.address] = None
+    probes, connects = trio.CapacityLimiter(MAX_CONCURRENT_PROBES), trio.CapacityLimiter(_max_connects())
+    any_source = Address("::" if ":" in bound.host else "0.0.0.0", 0)  # noqa: S104 - calls ignore `bind`
+
+    async def try_node(node: NodeRegister) -> None:
+        async with probes:
+            has_replied = await _replies(prober, node)
+        if has_replied:
+            for address in addresses_of[node]:
+                nursery.start_soon(try_port, address)
+
+    async def try_port(address: Address) -> None:
+        async with connects:
+            with suppress(OSError):  # no socket could be opened, which says nothing about the port
+                outcomes[address] = await _connect(any_source, address, REPLY_TIMEOUT)
+
+    with trio.move_on_after(PORTS_TIMEOUT):
+        async with _open_prober(bound, cluster, ring) as prober, trio.open_nursery() as nursery:
+            for node in addresses_of:
+                nursery.start_soon(try_node, node)
+    return outcomes
+
+
+def _max_connects() -> int:
+    descriptors = os.sysconf("SC_OPEN_MAX") if hasattr(os, "sysconf") else -1
+    if descriptors < 0:  # no known limit
+        return MAX_CONNECTS
+    return max(1, min(MAX_CONNECTS, descriptors - SPARE_DESCRIPTORS))
+
+
+async def _replies(prober: ProbeSocket, node: NodeRegister) -> bool:
+    """Return whether a node answers at its address."""
+    probe = Probe(ProbeKind.OURS, node.address)
+    await prober.probe_all([probe], FOLLOW_UP_TIMEOUT)
+    return any(reply.node_id == node.node_id for reply in prober.replies.get(probe, ()))
 
 
 @asynccontextmanager

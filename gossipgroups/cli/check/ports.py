@@ -1,0 +1,93 @@
+"""Diagnoses the ports that members publish for calls. Performs no I/O.
+
+The capability "port" can also be a UDP port, or belong to another host, and this machine may have no reason
+to reach it. So a port that cannot be reached is an error only if a local process fails to call its member.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from gossipgroups.calling.choice import port_of
+from gossipgroups.cli.check.contacts import Tcp
+from gossipgroups.cli.check.findings import Cause, Finding, error, good, note
+from gossipgroups.errors import name_list
+from gossipgroups.protocol.groups.view import capabilities_of
+from gossipgroups.protocol.ids import Address
+from gossipgroups.protocol.registers import NodeRegister
+from gossipgroups.protocol.snapshot import Snapshot
+from gossipgroups.protocol.status import Status
+
+_FAULTS = {
+    Tcp.SILENT: ("times out", "A firewall probably drops it: allow TCP to that port"),
+    Tcp.UNREACHABLE: ("is rejected", "A firewall or a route is in the way: allow TCP to that port"),
+    Tcp.REFUSED: (
+        "is refused",
+        "Nothing listens there, or a firewall rejects it: listen on 0.0.0.0 or ::, and publish the port "
+        "at which other hosts reach the server",
+    ),
+}
+
+
+class PublishedPort(NamedTuple):
+    """A member that has a "port", and the address at which it would be called."""
+
+    group: str
+    member: str
+    node: NodeRegister
+    address: Address
+    is_failing: bool
+    """Whether a local process's latest call to it has failed."""
+
+
+def find_published_ports(snapshot: Snapshot, states: Iterable[Mapping[str, Any]]) -> list[PublishedPort]:
+    """Return the ports of the members on alive nodes, failing ones first. `states` are the local nodes'."""
+    failing = {
+        (group, member)
+        for state in states
+        for group, members in state.get("failing_calls", {}).items()  # until 0.9.0
+        for member in members
+    }
+    ports = []
+    for group, view in snapshot.views.items():
+        for member, record in view.items():
+            node, port = snapshot.registers[record.node_id], port_of(capabilities_of(record))
+            if port is not None and node.status is Status.ALIVE:
+                address = Address(node.address.host, port)
+                ports.append(PublishedPort(group, member, node, address, (group, member) in failing))
+    return sorted(ports, key=lambda port: (not port.is_failing, port.group, port.member))
+
+
+def diagnose_ports(ports: Sequence[PublishedPort], outcomes: Mapping[Address, Tcp]) -> Iterator[Finding]:
+    """Yield findings from the connections to published ports. Those without an outcome were not tested."""
+    faulty: dict[tuple[str, Tcp, bool], list[PublishedPort]] = defaultdict(list)
+    for port in ports:
+        if (outcome := outcomes.get(port.address)) in _FAULTS:
+            faulty[port.group, outcome, port.is_failing].append(port)
+    for (group, outcome, is_failing), members in faulty.items():
+        problem, advice = _FAULTS[outcome]
+        text = f"in group {group!r}, a connection to the published port {problem} for {_listed(members)}"
+        if is_failing:
+            yield error(Cause.PORT, f"{text}, and calls from this machine fail. {advice}")
+        else:
+            yield note(Cause.PORT, f"{text}. {advice}. Ignore this if this machine need not call that port")
+    if untested := tuple(port.member for port in ports if port.address not in outcomes):
+        yield note(
+            Cause.PORT,
+            f"the published ports of {name_list(untested)} were not tested, because their nodes did not "
+            "answer this machine over UDP, or the time ran out: correct the other findings, and check again",
+        )
+    if reached := sum(outcomes.get(port.address) is Tcp.ACCEPTED for port in ports):
+        yield good(
+            Cause.PORT, f"the published ports of {reached} of {len(ports)} member(s) accept connections"
+        )
+
+
+def _listed(ports: Iterable[PublishedPort]) -> str:
+    """Name every address with its members, of which hosted ones can be thousands."""
+    members: dict[Address, list[str]] = defaultdict(list)
+    for port in ports:
+        members[port.address].append(port.member)
+    return "; ".join(f"{name_list(tuple(names))} at {address}" for address, names in members.items())
