@@ -161,6 +161,91 @@ groups:
           summary: A job in {{ $labels.job }} ran on two members at once
           description: A partition or a pause caused it. The log names the job; check that its store uses fencing tokens.
 
+      # The attempts of each caller that have a result. A cancellation may be a user's, so it is left out.
+      - record: member:gossipgroups_call_attempts:increase5m
+        expr: |
+          sum by (job, instance, group, member) (increase(gossipgroups_call_attempts_total{outcome!="cancelled"}[5m]))
+
+      - record: member:gossipgroups_call_failures:increase5m
+        expr: |
+          sum by (job, instance, group, member) (increase(gossipgroups_call_attempts_total{outcome=~"failed|outage"}[5m]))
+
+      # The failures that a member would have at the rate of the caller's other members.
+      - record: member:gossipgroups_expected_call_failures:increase5m
+        expr: |
+          member:gossipgroups_call_attempts:increase5m * (
+            sum by (job, instance, group) (member:gossipgroups_call_failures:increase5m)
+              - on (job, instance, group) group_right member:gossipgroups_call_failures:increase5m
+          ) / ((
+            sum by (job, instance, group) (member:gossipgroups_call_attempts:increase5m)
+              - on (job, instance, group) group_right member:gossipgroups_call_attempts:increase5m
+          ) > 0)
+
+      # Judges each caller by itself, because a firewall may affect only one, and compares shares, because an avoided
+      # member gets only about one call in 30 s. The first part needs a fifth of the attempts to fail beyond the others'
+      # rate, and more than chance explains. The second finds rare calls, and a hang that callers cancel.
+      # 'for' outlasts a single burst, such as a crash, so the alert fires up to 12 minutes after a fault begins.
+      - alert: GossipgroupsMemberFailing
+        expr: |
+          count by (job, group, member) (
+            (
+              member:gossipgroups_call_failures:increase5m - member:gossipgroups_expected_call_failures:increase5m
+                > member:gossipgroups_call_attempts:increase5m / 5
+                > 3 * sqrt(member:gossipgroups_expected_call_failures:increase5m) + 2.5
+            ) or on (job, instance, group, member) (
+              avg_over_time(gossipgroups_member_avoided[5m]) > 0.5
+                and on (job, instance, group, member)
+                  increase(gossipgroups_call_attempts_total{outcome="succeeded"}[5m]) == 0
+            )
+          )
+        for: 7m
+        labels: {severity: warning}
+        annotations:
+          summary: Member {{ $labels.member }} of {{ $labels.group }} keeps failing the calls of {{ $value }} process(es)
+          description: Run 'gossipgroups check' on a caller's host, and see the caller's log for the reason.
+
+      # No member is to blame if all of them fail, or the only one does.
+      - alert: GossipgroupsGroupFailing
+        expr: |
+          count by (job, group) (
+            sum by (job, instance, group) (member:gossipgroups_call_failures:increase5m) > 2.5
+              > sum by (job, instance, group) (member:gossipgroups_call_attempts:increase5m) / 2
+          )
+        for: 7m
+        labels: {severity: critical}
+        annotations:
+          summary: Most calls of {{ $value }} process(es) to {{ $labels.group }} fail
+          description: Look for a cause that the members share, and run 'gossipgroups check' on a caller's host.
+
+      # increase() misses the count with which a series first appears, as when a new process finds nobody.
+      - record: group:gossipgroups_calls_without_member:increase5m
+        expr: |
+          sum by (job, instance, group) (
+            (gossipgroups_calls_without_member_total
+              unless last_over_time(gossipgroups_calls_without_member_total[1h] offset 5m))
+            or increase(gossipgroups_calls_without_member_total[5m])
+          )
+
+      # Fires up to 6 minutes after a caller's last success, and so ignores one short gap. Calls whose 'where' accepts
+      # nobody fail beside successes, and fire it after 10 minutes.
+      - alert: GossipgroupsNoSuitableMember
+        expr: |
+          sum by (job, group) (
+            (group:gossipgroups_calls_without_member:increase5m > 0
+              unless on (job, instance, group) (
+                (gossipgroups_call_attempts_total{outcome="succeeded"} > 0
+                  unless gossipgroups_call_attempts_total offset 3m)
+                or increase(gossipgroups_call_attempts_total{outcome="succeeded"}[3m]) > 0
+              ))
+            or (group:gossipgroups_calls_without_member:increase5m > 0
+              and group:gossipgroups_calls_without_member:increase5m offset 7m > 0)
+          )
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: Calls to {{ $labels.group }} in {{ $labels.job }} find no suitable member
+          description: Their error counts the members by cause. Run 'gossipgroups members' to see the group.
+
       - alert: GossipgroupsLogsDropped
         expr: increase(gossipgroups_dropped_logs_total[10m]) > 0
         labels: {severity: warning}
