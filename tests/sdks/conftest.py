@@ -18,6 +18,7 @@ PACKAGES = (
     "hypercorn",
     "mcp",
     "openai",
+    "opentelemetry",
     "websockets",
 )
 
