@@ -184,6 +184,7 @@ groups:
       # Judges each caller by itself, because a firewall may affect only one, and compares shares, because an avoided
       # member gets only about one call in 30 s. The first part needs a fifth of the attempts to fail beyond the others'
       # rate, and more than chance explains. The second finds rare calls, and a hang that callers cancel.
+      # The third finds a member that answers only with 4xx, such as another service on its port.
       # 'for' outlasts a single burst, such as a crash, so the alert fires up to 12 minutes after a fault begins.
       - alert: GossipgroupsMemberFailing
         expr: |
@@ -196,6 +197,13 @@ groups:
               avg_over_time(gossipgroups_member_avoided[5m]) > 0.5
                 and on (job, instance, group, member)
                   increase(gossipgroups_call_attempts_total{outcome="succeeded"}[5m]) == 0
+            ) or on (job, instance, group, member) (
+              increase(gossipgroups_call_attempts_total{outcome="rejected"}[5m]) > 10
+                and on (job, instance, group, member)
+                  increase(gossipgroups_call_attempts_total{outcome="succeeded"}[5m]) == 0
+                and on (job, instance, group)
+                  sum by (job, instance, group) (increase(gossipgroups_call_attempts_total{outcome="succeeded"}[5m]))
+                    > sum by (job, instance, group) (member:gossipgroups_call_attempts:increase5m) / 3
             )
           )
         for: 7m
@@ -233,9 +241,9 @@ groups:
           sum by (job, group) (
             (group:gossipgroups_calls_without_member:increase5m > 0
               unless on (job, instance, group) (
-                (gossipgroups_call_attempts_total{outcome="succeeded"} > 0
+                (gossipgroups_call_attempts_total{outcome=~"succeeded|rejected"} > 0
                   unless gossipgroups_call_attempts_total offset 3m)
-                or increase(gossipgroups_call_attempts_total{outcome="succeeded"}[3m]) > 0
+                or increase(gossipgroups_call_attempts_total{outcome=~"succeeded|rejected"}[3m]) > 0
               ))
             or (group:gossipgroups_calls_without_member:increase5m > 0
               and group:gossipgroups_calls_without_member:increase5m offset 7m > 0)

@@ -171,6 +171,7 @@ class Exchange:
         self.call.is_patient = True
         name = self.call.member.name
         response.extensions["member_id"] = name
+        self.call.status = response.status_code
         if (failure := failure_of_status(response.status_code)) is not None:
             self._router.record_failure(self.call, failure, self._clock())
         elif self._may_stay_silent(response.status_code):

@@ -13,7 +13,7 @@ from weakref import WeakSet
 from gossipgroups.clocks import monotonic
 from gossipgroups.protocol.snapshot import Snapshot
 
-Outcome = Literal["succeeded", "failed", "outage", "cancelled"]
+Outcome = Literal["succeeded", "rejected", "failed", "outage", "cancelled"]
 OUTCOMES: tuple[Outcome, ...] = get_args(Outcome)
 MAX_DEPARTED = 32
 """Ids can change with every restart, so only this many more members than a group has keep their counts.

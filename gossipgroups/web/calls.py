@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from itertools import islice
 from typing import Any
@@ -35,7 +36,9 @@ def describe_calls(call_counts: CallCounts, snapshot: Snapshot) -> Fields:
 
 def _group_row(snapshot: Snapshot, group: str, counts: Mapping[str, Any], recent: RecentCalls) -> Fields:
     view, avoided = snapshot.views.get(group, {}), set(counts["avoided"])
-    problems = {member: _problem_of(member, recent.outcomes.get(member, ()), avoided) for member in view}
+    latest = {member: recent.outcomes.get(member, ()) for member in view}
+    problems = {member: _problem_of(member, latest[member], avoided) for member in view}
+    problems |= dict.fromkeys(_find_rejecting(latest), "rejecting")
     ordered = sorted(view, key=lambda member: (not problems[member], member))
     return {
         "group_id": group,
@@ -58,12 +61,21 @@ def _group_row(snapshot: Snapshot, group: str, counts: Mapping[str, Any], recent
 
 def _problem_of(member: str, outcomes: Sequence[Outcome], avoided: Collection[str]) -> str:
     """Return "avoided", "failing" or nothing. Nobody is avoided in a group whose members all fail."""
-    unsuccessful = len(outcomes) - outcomes.count("succeeded")
+    unsuccessful = sum(outcome not in ("succeeded", "rejected") for outcome in outcomes)
     if member in avoided and unsuccessful >= MIN_UNSUCCESSFUL:
         return "avoided"
     failures = [outcome in ("failed", "outage") for outcome in outcomes]
     is_failing = sum(failures) >= MANY_FAILURES and any(failures[-LAST_FEW:])
     return "failing" if is_failing else ""
+
+
+def _find_rejecting(latest: Mapping[str, Sequence[Outcome]]) -> list[str]:
+    """Return the members that answer only with 4xx, provided that the others seldom do."""
+    rejecting = {
+        member for member, outcomes in latest.items() if outcomes[-LAST_FEW:].count("rejected") == LAST_FEW
+    }
+    others = Counter(outcome for member in latest.keys() - rejecting for outcome in latest[member])
+    return sorted(rejecting) if others["succeeded"] > 2 * others["rejected"] else []
 
 
 def _published_address(snapshot: Snapshot, group: str, member: str) -> str | None:

@@ -103,7 +103,7 @@
   };
 
   // Each outcome has a shape as well as a colour.
-  const MARKS = { succeeded: "·", failed: "!", outage: "×", cancelled: "?" };
+  const MARKS = { succeeded: "·", rejected: "4", failed: "!", outage: "×", cancelled: "?" };
   const mark = (outcome) => make("span", MARKS[outcome], { "data-outcome": outcome, title: outcome });
 
   const calledMember = ({ member_id, address, problem, attempts, recent }, outcomes) =>
@@ -123,7 +123,7 @@
     const when = lacks_member ? "the latest within the last minute" : "none in the last minute";
     const absence = `${count(no_member, "call")} found no suitable member, ${when}.`;
     const heading = (...parts) => within(make("th", "", { scope: "col" }), ...parts);
-    const headings = [heading("member"), ...outcomes.map((name) => heading(mark(name), ` ${name}`)), heading("recent, newest last")];
+    const headings = [heading("member"), ...outcomes.map((name) => heading(mark(name), make("div", name))), heading("recent, newest last")];
     const table = within(
       make("table"),
       within(make("thead"), within(make("tr"), ...headings)),

@@ -35,8 +35,8 @@ async def test_each_attempt_has_one_outcome(world):
     world.serve("b", break_off)
     calls = await world.call(program)
     assert calls["attempts"] == {
-        "a": {"succeeded": 3, "failed": 1, "outage": 1, "cancelled": 1},
-        "b": {"succeeded": 0, "failed": 0, "outage": 1, "cancelled": 0},
+        "a": {"succeeded": 2, "rejected": 1, "failed": 1, "outage": 1, "cancelled": 1},
+        "b": {"succeeded": 0, "rejected": 0, "failed": 0, "outage": 1, "cancelled": 0},
     }
     assert calls["no_member"] == 1
 

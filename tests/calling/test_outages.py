@@ -99,7 +99,13 @@ async def test_open_call_survives_an_outage(world, call, kind, host):
 
     serve_for(world, call)
     interrupt(world, kind, host)
-    assert await world.call(program) == {"succeeded": 1, "failed": 0, "outage": 0, "cancelled": 0}
+    assert await world.call(program) == {
+        "succeeded": 1,
+        "rejected": 0,
+        "failed": 0,
+        "outage": 0,
+        "cancelled": 0,
+    }
 
 
 @every_call

@@ -68,6 +68,7 @@ def everywhere(outcome, share):
 FAULTS = {
     "a firewall": (fault("outage"), {}),
     "a firewall and rare calls": (fault("outage"), {"pause": 20}),
+    "another service": (fault("rejected"), {}),
     "half of its calls": (fault("outage", 0.5), {}),
     "errors for half of its keys": (fault("failed", 0.5), {"keyed": True}),
     "a hang that callers cancel": (fault("cancelled"), {}),
@@ -101,6 +102,8 @@ def burst(member, now, random):
 HARMLESS = {
     "users who cancel": (everywhere("cancelled", 0.4), {}),
     "one member's users who cancel": (fault("cancelled", 0.5), {"keyed": True}),
+    "common 4xx": (everywhere("rejected", 0.5), {}),
+    "only 4xx": (everywhere("rejected", 1), {}),
     "common errors": (everywhere("failed", 0.3), {}),
     "common errors and rare calls": (everywhere("outage", 0.15), {"pause": 10}),
     "a rolling restart that breaks calls": (until_restart, {"names": restarted}),

@@ -106,6 +106,16 @@ def test_page_raises_no_alarm_for_one_short_pause(coordinator):
         assert rows_of(coordinator)["problem_count"] == 0
 
 
+@pytest.mark.parametrize(("others", "problem"), [(200, "rejecting"), (404, "")])
+def test_page_names_a_member_that_alone_answers_404(coordinator, others, problem):
+    join(coordinator, ["alpha", "gamma"])
+    with client_of(coordinator, {"alpha": others, "gamma": 404}) as client:
+        for _ in range(2 * LAST_FEW):
+            client.post("/")
+    problems = {row["member_id"]: row["problem"] for row in rows_of(coordinator)["members"]}
+    assert problems == {"alpha": "", "gamma": problem}
+
+
 def test_page_shows_a_lone_member_as_failing_until_it_recovers(coordinator):
     join(coordinator, ["alpha"])
     statuses = {}
