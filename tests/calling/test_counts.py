@@ -4,6 +4,7 @@ import anyio
 import httpx2
 import pytest
 
+from gossipgroups.calling import Clients
 from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.runtime.call_counts import MAX_DEPARTED, CallCounts
 from tests.calling.world import GROUP, client_of, simulated
@@ -61,6 +62,20 @@ async def test_member_is_listed_as_avoided_until_it_answers_or_leaves(world, end
     world.serve("b")
     world.statuses["b"] = 503
     await world.call(program)
+
+
+@simulated
+async def test_connection_that_cannot_be_opened_counts_as_an_outage(world):
+    def refuse(host, port):
+        raise ConnectionRefusedError
+
+    async def program(coordinator):
+        async with Clients(coordinator, GROUP, refuse, ()):
+            await anyio.sleep(1)
+        return coordinator.stats()["calls"][GROUP]["attempts"]["a"]
+
+    world.serve("a")
+    assert (await world.call(program))["outage"] > 1
 
 
 def test_counts_are_bounded_although_ids_change_and_current_members_keep_theirs():
