@@ -42,4 +42,4 @@ SIMULATOR = Files(("sims/",), exceptions=tuple(f"sims/{tool}/" for tool in _TOOL
 SCORECARD = Files(("sims/scorecard/",), exceptions=(_BASELINES,))
 BASELINES = code(_BASELINES)
 
-TEST_SUPPORT = code("tests/__init__.py", "tests/conftest.py", "tests/support/", *_SETTINGS)
+TEST_SUPPORT = code("tests/__init__.py", "tests/conftest.py", "tests/tiers.py", "tests/support/", *_SETTINGS)

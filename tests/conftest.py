@@ -1,4 +1,4 @@
-"""Hypothesis profiles, the split into quick and long tests, and isolation between test processes."""
+"""Hypothesis profiles, the selection of tiers, and isolation between test processes."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 import pytest
 from hypothesis import HealthCheck, Phase, settings
 
+from tests import tiers
 from tests.support.platforms import private_runtime_directory
 
 if TYPE_CHECKING:
@@ -56,29 +57,25 @@ if SEED_SHIFT:
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
-LONG_SUITES = ("tests/checks/", "tests/compat/", "tests/docs/", "tests/integration/", "tests/sims/")
-SMOKE_TESTS = {
-    "tests/docs/test_pages.py": "README.md",
-    "tests/integration/test_processes.py": "",
-    "tests/sims/test_explore.py": "",
-    "tests/sims/test_nemesis.py": "",
-}
-"""Files of the long suites with quick tests: those that are not marked, and whose id contains the text."""
-BENCHMARKS = ("calling", "cost", "loopback", "partitioner", "peers", "sealing", "soak", "speed")
-HARNESS_SUITES = (
-    "tests/checks/test_task_list.py",
-    "tests/sims/experiments/",
-    "tests/sims/test_invariants.py",
-    "tests/sims/test_report.py",
-    *(f"tests/sims/test_{name}.py" for name in BENCHMARKS),
-)
+
+def pytest_addoption(parser):
+    parser.addoption(
+        "--tier", choices=tiers.TIERS, help="select a tier of tests/tiers.py, unless -m is given"
+    )
+
+
+def pytest_configure(config):
+    for name, meaning in tiers.MARKS.items():
+        config.addinivalue_line("markers", f"{name}: {meaning}")
+    if (tier := config.getoption("tier", None)) and not config.option.markexpr:
+        config.option.markexpr = tiers.TIERS[tier]
 
 
 def pytest_ignore_collect(collection_path, config):
     """Spare every worker of a quick run the heavy imports of the long suites."""
-    if config.option.markexpr == "not long" and collection_path.is_file():
+    if config.option.markexpr == tiers.TIERS["quick"] and collection_path.is_file():
         path = os.path.relpath(collection_path, config.rootpath).replace(os.sep, "/")
-        if path.startswith(LONG_SUITES) and path not in SMOKE_TESTS:
+        if not tiers.may_have_quick_tests(path):
             return True
     return None
 
@@ -102,12 +99,9 @@ def pytest_collection_modifyitems(config, items):
 
 
 def pytest_itemcollected(item):
-    path, _, name = item.nodeid.partition("::")
-    if path.startswith(LONG_SUITES) and not (path in SMOKE_TESTS and SMOKE_TESTS[path] in name):
-        item.add_marker(pytest.mark.long)
-    if path.startswith(HARNESS_SUITES):
-        item.add_marker(pytest.mark.harness)
-    if item.get_closest_marker("extended"):
+    for mark in tiers.marks_by_path(item.nodeid):
+        item.add_marker(mark)
+    if item.get_closest_marker("extended") or item.get_closest_marker("harness"):
         item.add_marker(pytest.mark.long)
     if SEED_SHIFT and item.get_closest_marker("stored_output"):
         item.add_marker(pytest.mark.skip("the seeds are shifted"))

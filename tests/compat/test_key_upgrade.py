@@ -5,6 +5,7 @@ import pytest
 from tests.support.key_cluster import load_protocol
 from tests.support.key_states import VISITOR, reachable_scenarios, scenario_of, violations
 from tests.support.released_nodes import importer_of
+from tests.tiers import defer
 
 pytestmark = pytest.mark.usefixtures("untraced")
 
@@ -18,10 +19,7 @@ def old():
     return load_protocol(importer_of("8b341762"))
 
 
-@pytest.mark.parametrize(
-    ("plan", "size"),
-    [case if case in IN_CI else pytest.param(*case, marks=pytest.mark.extended) for case in CASES],
-)
+@pytest.mark.parametrize(("plan", "size"), defer(CASES, to="extended", keep=IN_CI))
 def test_upgrade_of_every_other_node_adds_no_violation(plan, size, old):
     hosts, added = [*HOSTS[:size], VISITOR], {}
     for scenario in reachable_scenarios(plan, size):

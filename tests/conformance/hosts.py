@@ -31,6 +31,7 @@ import trio
 
 import gossipgroups as gg
 from tests.support.waiting import LIMIT, PAUSE
+from tests.tiers import defer
 
 CONFIG = gg.Config.local().but(leave_timeout=LIMIT, drain_timeout=10 * LIMIT, convergence_deadline=LIMIT)
 """Fast on an idle machine. A busy one does not reach these timeouts, and no behaviour can rely on them."""
@@ -452,12 +453,13 @@ def on(*kinds, but=()):
 
     def decorate(behaviour):
         if "work" in inspect.signature(behaviour).parameters:
-            names, cases = "host, work", [_case(kind, work) for kind in chosen for work in kind.cancels]
+            names, cases = "host, work", [(kind, work) for kind in chosen for work in kind.cancels]
         else:
-            names, cases = "host", [_case(kind) for kind in chosen]
+            names, cases = "host", [(kind,) for kind in chosen]
+        quick_cases = [case for case in cases if case[0] in QUICK_HOSTS]
 
         @pytest.mark.timeout(3 * LIMIT)
-        @pytest.mark.parametrize(names, cases)
+        @pytest.mark.parametrize(names, defer(cases, to="long", keep=quick_cases))
         @wraps(behaviour)
         def test(host, **fixtures):
             host = host()
@@ -468,7 +470,3 @@ def on(*kinds, but=()):
         return test
 
     return decorate
-
-
-def _case(kind, *arguments):
-    return pytest.param(kind, *arguments, marks=() if kind in QUICK_HOSTS else pytest.mark.long)

@@ -14,6 +14,7 @@ from sims.repair.cases import Case, draw
 from sims.repair.run import run
 from tests.jobs.rules.mutation import mutate
 from tests.support.released_nodes import importer_of
+from tests.tiers import defer
 
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("untraced")]
 
@@ -24,17 +25,13 @@ MAX_BYTES_PER_BYTE = 5
 LARGE_DIFFERENCE = 100_000
 
 
-def seeds(in_ci, total):
-    return [*range(in_ci), *(pytest.param(seed, marks=pytest.mark.extended) for seed in range(in_ci, total))]
-
-
-@pytest.mark.parametrize("seed", seeds(6, CASES))
+@pytest.mark.parametrize("seed", defer(range(CASES), to="extended", keep=range(6)))
 def test_replicas_converge(seed):
     case = draw(seed)
     assert run(case).is_repaired, case
 
 
-@pytest.mark.parametrize("seed", seeds(4, 60))
+@pytest.mark.parametrize("seed", defer(range(60), to="extended", keep=range(4)))
 def test_replicas_converge_if_one_side_runs_0_9_0(seed):
     case = draw(CASES + seed)
     if case.is_start and case.line == "short queue":

@@ -16,6 +16,7 @@ from sims.endurance.conditions import CONDITIONS
 from sims.endurance.run import UPTIME, Plan
 from sims.endurance.verdicts import endure
 from tests.conftest import no_trace
+from tests.tiers import defer
 
 pytestmark = pytest.mark.long
 
@@ -39,7 +40,7 @@ IN_CI = ("dead-seed", "partition", "wrong-key")
 
 @pytest.mark.parametrize(
     "condition",
-    [name if name in IN_CI else pytest.param(name, marks=pytest.mark.extended) for name in CONDITIONS],
+    defer(CONDITIONS, to="extended", keep=IN_CI),
 )
 def test_cluster_recovers_from_long_running_fault(condition):
     result = command(f"{condition} --hours=0.05 --slowdown=1")

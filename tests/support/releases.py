@@ -28,6 +28,7 @@ import gossipgroups
 from sims.scorecard.archive import CommitUnavailable, extract
 from tests.support.process import Output
 from tests.support.waiting import LIMIT, wait_until
+from tests.tiers import defer
 
 COMMITS = (
     "d0d57af",
@@ -65,8 +66,7 @@ must be detected by its closed port, which takes about one `probe_period`.
 
 def oldest_and_newest_in_ci(commits):
     """Return test parameters that leave the releases in between to `tox -e extended`."""
-    oldest, *between, newest = commits
-    return [oldest, *(pytest.param(commit, marks=pytest.mark.extended) for commit in between), newest]
+    return defer(commits, to="extended", keep=(commits[0], commits[-1]))
 
 
 @dataclass(frozen=True)

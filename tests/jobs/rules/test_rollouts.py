@@ -13,9 +13,10 @@ import pytest
 from sims.jobs import FleetCase, Replace, Wait, Work, check
 from sims.jobs.fleet.bounds import REFRESH
 from sims.jobs.plain.bounds import handover
+from tests.tiers import defer
 
 COUNT = int(os.environ.get("GOSSIPGROUPS_ROLLOUTS", "2"))
-SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.extended) for seed in range(1, COUNT))]
+SEEDS = defer(range(COUNT), to="extended", keep=[0])
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("untraced")]
 
 LAYOUTS = {
