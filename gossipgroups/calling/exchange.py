@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from functools import lru_cache
 from typing import Any, TypeGuard
 
+from gossipgroups.calling.causes import arose_in, shows_failed_connect
 from gossipgroups.calling.destination import Destination, Route
 from gossipgroups.calling.health import Failure, describe_error, failure_of_status
 from gossipgroups.calling.router import Call
 from gossipgroups.calling.sessions import SESSION_HEADER, find_session, prefix_of, remove_prefix
-from gossipgroups.calling.unsent import shows_failed_connect
-from gossipgroups.calling.uploads import watch_upload
 from gossipgroups.errors import CoordinatorClosed
 from gossipgroups.protocol.ids import Address
 from gossipgroups.reactor.futures import Future
@@ -63,8 +63,8 @@ class Exchange:
         self._is_repeatable = request.method in ("GET", "HEAD") and self._has_plain_body
         self._connect_timeout = FIRST_CONNECT_TIMEOUT
         self._last_error: Exception | None = None
-        self._closes = route.closes
-        self._has_source_failed = self._has_excused_timeout = False
+        self._callers_exception = sys.exception()
+        self._has_excused_timeout = False
 
     @property
     def remaining(self) -> float:
@@ -80,8 +80,6 @@ class Exchange:
             member = self._destination.find(now)
         except CoordinatorClosed as error:
             raise self._last_error or self._cannot_call(str(error)) from error
-        if self._is_closed:
-            raise self._last_error or self._cannot_call("the client was closed while the request waited")
         if member is None:
             return self._wait_for_member(changed, now)
         self._is_pinned = self._destination.is_pinned_to(member)
@@ -89,20 +87,17 @@ class Exchange:
         self.call = self._router.begin(member, self._destination.need, now, is_patient=is_patient)
         self._connect_timeout = max(self._connect_timeout, member.connect_timeout)
         self._is_connecting = self._has_sent = False
-        self._step_started = now
+        self._step_started, self._closes = now, self._route.closes
         return None
 
     def outgoing_request(self, trace: Callable[[str, Any], object]) -> Any:
         """Return the request for the member. Its Host header and its name in TLS remain the group's."""
         original, address = self._request, self.call.member.address
-        stream = original.stream
-        if not self._has_plain_body:
-            stream = watch_upload(self.http, stream, self._note_source_failure)
         request = self.http.Request(
             original.method,
             _url_at(self.http, original.url.scheme, address, original.url.raw_path),
             headers=original.headers,
-            stream=stream,
+            stream=original.stream,
             extensions={
                 "sni_hostname": original.url.raw_host.decode("ascii"),
                 **original.extensions,
@@ -143,7 +138,7 @@ class Exchange:
             self._has_excused_timeout = True
             return True
         self.fail(error)
-        if not self._is_members_error(error):
+        if not self._is_transport_error(error) or self._was_cut_by_close(error):
             return False
         self._last_error = error
         self._destination.tried.append(self.call.member)
@@ -191,12 +186,16 @@ class Exchange:
             self._router.record_cancellation(call, self._clock())
             return
         self.release()
-        if not self._is_members_error(error):
+        if not self._is_transport_error(error):
             return
         reason = self._router.explain_loss(call) or describe_error(error)
-        if not isinstance(error, http.PoolTimeout | http.LocalProtocolError | http.UnsupportedProtocol):
+        is_local = isinstance(error, http.PoolTimeout | http.LocalProtocolError | http.UnsupportedProtocol)
+        if self._was_cut_by_close(error):
+            reason, is_local = "its transport was closed, as happens when any of its clients closes", True
+        if is_local:
+            self._router.disregard(call)
+        else:
             self._router.record_failure(call, Failure(reason, is_outage=True), self._clock())
-        call.has_outcome = True
         member = self._router.describe(call.member)
         error.args = (f"the call to {member} failed: {reason}; {self._advice_for(error)}",)
 
@@ -213,6 +212,7 @@ class Exchange:
 
     @property
     def _is_closed(self) -> bool:
+        """Whether the transport has been closed during this attempt."""
         return self._route.closes != self._closes
 
     def _wait_for_member(self, changed: Future[None], now: float) -> Future[Any]:
@@ -250,12 +250,13 @@ class Exchange:
         is_session_stream = self._session is not None and self._request.method == "GET"
         return is_session_stream or status == SWITCHING_PROTOCOLS
 
-    def _note_source_failure(self) -> None:
-        self._has_source_failed = True
+    def _is_transport_error(self, error: BaseException) -> TypeGuard[Exception]:
+        """An error from the source of an upload is the application's own."""
+        return isinstance(error, self.http.TransportError) and not arose_in(self._request.stream, error)
 
-    def _is_members_error(self, error: BaseException) -> TypeGuard[Exception]:
-        is_callers_doing = self._is_closed or self._has_source_failed
-        return isinstance(error, self.http.TransportError) and not is_callers_doing
+    def _was_cut_by_close(self, error: BaseException) -> bool:
+        # An unsent request goes on, because it may belong to another client of the same transport.
+        return self._is_closed and not self._is_unsent(error)
 
     def _is_own_delay(self, error: BaseException) -> bool:
         """Return whether a connection timed out while the caller itself was blocked, for the first time."""
@@ -268,7 +269,9 @@ class Exchange:
         # An inner transport with retries of its own may fail to connect after it has sent the request.
         if self._has_sent or not isinstance(error, self.http.ConnectError | self.http.ConnectTimeout):
             return False
-        return self._is_connecting or shows_failed_connect(error, self._request.method)
+        return self._is_connecting or shows_failed_connect(
+            error, self._request.method, self._callers_exception
+        )
 
     def _is_safe_to_repeat(self, error: BaseException) -> bool:
         http = self.http

@@ -38,10 +38,13 @@ MAX_STRETCH = 10
 """Where calls are rare, a pause lasts for a number of calls instead, but at most this many times as long."""
 TOGETHER = 0.25
 """Open calls that fail within this time count once, because one event, such as a reset, fails them all."""
+CONCURRENT = 5.0
+"""Another member's failure shows a shared fault for this long, or until this member has failed twice."""
 WARNING_INTERVAL = 60.0
 MAX_REASON = 300
 """Characters of an exception's message that are shown."""
-MAX_CANCELLED_KEYS = 16
+MAX_CANCELLED_KEYS = 64
+"""More would add no strike, and would accumulate for as long as a member hangs."""
 
 
 class Failure(NamedTuple):
@@ -62,6 +65,16 @@ class Attempt:
 
     started: float
     key: bytes | None = None
+
+
+class Circumstances(NamedTuple):
+    """What else happened around a failure."""
+
+    has_answered_since: bool
+    """Whether the member has answered since the failed call began."""
+    have_others_answered_since: bool
+    may_be_shared: bool
+    """False if no other member has failed lately. One that gets no calls may have recovered unnoticed."""
 
 
 def describe_error(error: BaseException) -> str:
@@ -117,14 +130,15 @@ class Record:
         self.streak = 0.0
         self.strikes = max(self.strikes - CREDIT, -MAX_CREDIT)
 
-    def add_failure(self, share: float, others: Sequence[Record], *, has_answered_since: bool) -> float:
+    def add_failure(self, share: float, others: Sequence[Record], circumstances: Circumstances) -> float:
         """Count a failure, or a share of one. Return the evidence that something is wrong, in strikes."""
         self.streak += share
-        if all(other.streak for other in others):
+        if circumstances.may_be_shared and all(other.streak for other in others):
             # It is no worse than the others, but all of them may be worse than they were.
             self.strikes = 0.0
             return self.streak * _weight_beside([self, *others], further_failures=0.0)
-        if not has_answered_since:  # earlier successes say nothing about a fault that has just begun
+        if not circumstances.has_answered_since:
+            # Earlier successes say nothing about a fault that has just begun.
             self.strikes = max(self.strikes, 0.0)
         # A second faulty member must not make this one look normal.
         witnesses = [other for other in others if not other.is_failing_persistently]
@@ -195,8 +209,8 @@ class Health:
         is_same_event = attempt.started < self.failed_at and now < self.failed_at + TOGETHER
         evidence = 0.0
         if not is_same_event:
+            evidence = self._count(failure, attempt.key, others, self._circumstances(attempt, now, others))
             self.failed_at = now
-            evidence = self._count(failure, attempt, others)
         strikes = max(self.failures.strikes, self.outages.strikes if failure.is_outage else 0.0)
         self.pause = min(PAUSE_FACTOR ** (strikes - 1), MAX_PAUSE) if strikes > MIN_STRIKES else 0.0
         self.paused_at = now
@@ -205,25 +219,34 @@ class Health:
         self.is_reported, self.reported_at = True, now
         return True
 
-    def _count(self, failure: Failure, attempt: Attempt, others: Sequence[Health]) -> float:
-        """Add a failure to the records, and return the stronger evidence."""
-        has_answered_since = attempt.started < self.answered_at
-        evidence = self.failures.add_failure(
-            1.0, [other.failures for other in others], has_answered_since=has_answered_since
+    def _circumstances(self, attempt: Attempt, now: float, others: Sequence[Health]) -> Circumstances:
+        lately = min(now - CONCURRENT, self.failed_at)
+        return Circumstances(
+            has_answered_since=attempt.started < self.answered_at,
+            have_others_answered_since=any(attempt.started < other.answered_at for other in others),
+            may_be_shared=not others or any(other.failed_at >= lately for other in others),
         )
-        if share := self._share_of_outage(failure, attempt.key):
-            evidence_of_outage = self.outages.add_failure(
-                share, [other.outages for other in others], has_answered_since=has_answered_since
-            )
-            return max(evidence, evidence_of_outage)
-        return evidence
 
-    def _share_of_outage(self, failure: Failure, key: bytes | None) -> float:
+    def _count(
+        self, failure: Failure, key: bytes | None, others: Sequence[Health], circumstances: Circumstances
+    ) -> float:
+        """Add a failure to the records, and return the stronger evidence."""
+        evidence = self.failures.add_failure(1.0, [other.failures for other in others], circumstances)
         if failure.is_outage:
-            return 1.0
-        # A member that hangs fails every key. One user who presses "stop" again and again has only one.
-        if failure is not CANCELLED or key in self.cancelled_keys:
-            return 0.0
-        if len(self.cancelled_keys) < MAX_CANCELLED_KEYS:
+            share = 1.0
+        elif failure is CANCELLED and self._suggests_hang(key, circumstances):
+            share = CANCELLATION_WEIGHT
             self.cancelled_keys.add(key)
-        return CANCELLATION_WEIGHT
+        else:
+            return evidence
+        return max(
+            evidence, self.outages.add_failure(share, [other.outages for other in others], circumstances)
+        )
+
+    def _suggests_hang(self, key: bytes | None, circumstances: Circumstances) -> bool:
+        """A member that hangs fails every key. One user who presses "stop" again and again has only one."""
+        was_alone_in_silence = (
+            circumstances.have_others_answered_since and not circumstances.has_answered_since
+        )
+        is_new_key = key not in self.cancelled_keys and len(self.cancelled_keys) < MAX_CANCELLED_KEYS
+        return was_alone_in_silence and is_new_key

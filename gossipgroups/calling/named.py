@@ -46,5 +46,5 @@ class NamedMember:
         """Say why the call cannot be made."""
         subject = f"member {shortened(self.name)} of group {self._router.group!r}"
         if self.is_gone:
-            return f"{subject} has gone: it left or failed; nothing was sent, so start again without its id"
+            return f"{subject} has gone; this attempt was not sent, so start again without its id"
         return f"cannot call {subject}: {self._router.explain_absence_of(self.name, self._where)}"

@@ -108,7 +108,7 @@ class CallCounts:
         for caller in callers:
             avoided.setdefault(caller.group, set()).update(caller.avoided())
         for group, entry in report.items():
-            entry["avoided"] = sorted(avoided.get(group, ()))
+            entry["avoided"] = dict.fromkeys(sorted(avoided.get(group, ())), 1)  # exporters expect numbers
         return report
 
     def recent(self) -> dict[str, RecentCalls]:

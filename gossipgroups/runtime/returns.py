@@ -9,6 +9,8 @@ from __future__ import annotations
 from math import inf
 
 from gossipgroups.config import Config
+from gossipgroups.protocol.groups.replica import Replica
+from gossipgroups.protocol.groups.view import is_present
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.node import Node
 
@@ -44,6 +46,20 @@ class Returns:
             if now < deadline and not node.has_closed_port(node_id)
         }
         self.expected = frozenset(self._deadlines)
+
+    def has_gone(self, replica: Replica, group: str, member: str) -> bool:
+        """Return whether a member is known to have left, or to have failed for good."""
+        record = replica.records.get(group, {}).get(member)
+        if record is None:
+            # A node that started later has no records of dead nodes. Most members have their node's name.
+            nodes = [node for node in replica.nodes.values() if node.name == member]
+            return bool(nodes) and not any(
+                node.status.live or node.node_id in self.expected for node in nodes
+            )
+        if record.node_id not in replica.nodes or is_present(replica, record):
+            return False
+        has_left = record.capabilities is None
+        return has_left or record.node_id not in self.expected
 
     def _start_of_wait(self, node_id: NodeId, now: float) -> float:
         """A long suspicion, as among two nodes or of a busy process, is already part of the wait."""

@@ -49,14 +49,14 @@ async def test_member_is_listed_as_avoided_until_it_answers_or_leaves(world, end
         async with client_of(httpx2, coordinator, to=lambda request: "b") as client:
             for _ in range(3):
                 await client.post("/")
-            assert coordinator.stats()["calls"][GROUP]["avoided"] == ["b"]
+            assert coordinator.stats()["calls"][GROUP]["avoided"] == {"b": 1}
             if end == "success":
                 world.statuses.clear()
                 await client.post("/")
             else:
                 world.terminate("b")
                 await anyio.sleep(0.5)
-            assert coordinator.stats()["calls"][GROUP]["avoided"] == []
+            assert coordinator.stats()["calls"][GROUP]["avoided"] == {}
 
     world.serve("a")
     world.serve("b")

@@ -78,6 +78,20 @@ async def test_request_fails_at_once_if_its_member_has_gone_even_if_this_client_
 
 @pytest.mark.long
 @simulated
+async def test_request_fails_at_once_if_its_member_died_before_this_process_started(world):
+    async def program(coordinator):
+        async with client_of(httpx, coordinator, to=named) as client:
+            with anyio.fail_after(0.1), pytest.raises(httpx.ConnectError, match="has gone"):
+                await post(client, "a")
+
+    world.serve("a")
+    world.later(0, world.network.crash, "a")
+    await anyio.sleep(30)
+    await world.call(program)
+
+
+@pytest.mark.long
+@simulated
 async def test_request_for_a_lost_machine_fails_when_that_can_no_longer_return(world):
     async def program(coordinator):
         await asyncio.sleep(4)

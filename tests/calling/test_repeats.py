@@ -9,7 +9,7 @@ import pytest
 
 from gossipgroups import owner
 from gossipgroups.calling import AsyncGroupTransport
-from gossipgroups.calling.unsent import shows_failed_connect
+from gossipgroups.calling.causes import shows_failed_connect
 from tests.calling.world import GROUP, client_of, simulated
 
 
@@ -73,6 +73,42 @@ async def test_closing_a_client_neither_repeats_its_gets_nor_blames_their_member
     world.serve("b")
     assert await world.call(program) == 0
     assert len(world.received) == 2
+
+
+@simulated
+async def test_close_spares_the_unsent_requests_of_other_clients_and_explains_the_rest(world):
+    async def program(coordinator):
+        shared = AsyncGroupTransport(coordinator, GROUP, to=lambda request: request.url.query)
+        client = httpx2.AsyncClient(transport=shared, base_url=f"http://{GROUP}")
+        calls = asyncio.gather(client.get("/reply/2?a"), client.post("/?b"), return_exceptions=True)
+        await asyncio.sleep(0.5)
+        await httpx2.AsyncClient(transport=shared).aclose()
+        return await calls
+
+    world.serve("a")
+    world.later(1, world.serve, "b")
+    sent, waiting = await world.call(program)
+    assert "its transport was closed" in str(sent)
+    assert waiting.text == "b"
+
+
+@simulated
+async def test_unsent_request_goes_elsewhere_while_its_caller_handles_another_exception(world):
+    def refuse_a(request):
+        if request.extensions["member_id"] == "a":
+            raise httpx2.ConnectError("refused")
+        return httpx2.Response(200)
+
+    async def program(coordinator):
+        async with client_of(httpx2, coordinator, transport=httpx2.MockTransport(refuse_a)) as client:
+            try:
+                raise KeyError
+            except KeyError:
+                return [(await client.post("/")).extensions["member_id"] for _ in range(2)]
+
+    world.serve("a")
+    world.serve("b")
+    assert await world.call(program) == ["b", "b"]
 
 
 @simulated

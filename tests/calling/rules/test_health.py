@@ -26,14 +26,14 @@ OUTAGE, ERROR = Failure("status 503", is_outage=True), Failure("not found", is_o
 seeds = st.integers(0, 2**32)
 
 
-def run(seed, size, outcome, seconds, interval):
+def run(seed, size, outcome, seconds, interval, key=None):
     """Return the time and the member of each call, and of each warning. `outcome` returns any failure."""
     random = Random(seed)
     members = members_of(map(str, range(size)), random)
     calls, warnings = [], []
     for number in range(int(seconds / interval)):
         now = number * interval
-        member = choose(members, Need(), 0, now, random)
+        member = choose(members, Need(key=key), 0, now, random)
         member.open_call(number, number + 1, now)
         member.calls.clear()
         calls.append((now, member.name))
@@ -107,11 +107,13 @@ def test_group_that_fails_entirely_is_reported_at_a_members_third_failure(size, 
         assert sum(name == member and begin <= now <= warned_at for now, name in calls) == 3
 
 
-def after(failures, keys=(None,)):
+def after(failures, keys=(None,), other_answers=True):
     """Return the health of a member after failures in a row, beside a sound member."""
-    health = Health()
+    health, other = Health(), Health()
     for now, (failure, key) in enumerate(zip(failures, cycle(keys))):
-        health.record_failure(failure, Attempt(now, key), now, [Health()])
+        if other_answers:
+            other.record_success(now + 0.1)
+        health.record_failure(failure, Attempt(now, key), now + 0.5, [other])
     return health
 
 
@@ -134,7 +136,26 @@ def test_few_users_who_keep_cancelling_move_no_key(users):
 def test_member_whose_calls_are_cancelled_for_every_key_loses_its_keys():
     keys = [b"%d" % user for user in range(100)]
     assert after([CANCELLED] * 5, keys).is_down
-    assert len(after([CANCELLED] * 100, keys).cancelled_keys) < 20
+    assert len(after([CANCELLED] * 100, keys).cancelled_keys) < 100
+
+
+def test_cancellations_move_no_key_if_no_other_member_answers_meanwhile():
+    assert not after([CANCELLED] * 50, [b"%d" % user for user in range(50)], other_answers=False).is_down
+
+
+@pytest.mark.parametrize("size", [2, 4])
+@pytest.mark.parametrize("interval", [0.5, 20])
+def test_only_key_leaves_its_owner_if_the_others_recover_unnoticed(size, interval):
+    end = 40 * interval
+    first_calls, _ = run(1, size, lambda name, now: None, interval, interval, key=b"only")
+    owner = first_calls[0][1]
+
+    def outcome(name, now):
+        return OUTAGE if now < end or name == owner else None
+
+    calls, _ = run(1, size, outcome, 4 * end, interval, key=b"only")
+    later = [name for now, name in calls if now >= end]
+    assert later.count(owner) < len(later) / 5
 
 
 def test_calls_that_fail_together_count_once():
@@ -145,8 +166,8 @@ def test_calls_that_fail_together_count_once():
 
 def test_reply_that_breaks_after_its_first_data_renews_the_pause():
     health = after([OUTAGE] * 3)
-    health.record_success(2.1)
-    health.record_failure(OUTAGE, Attempt(1.9), 2.1, [Health()])
+    health.record_success(2.6)
+    health.record_failure(OUTAGE, Attempt(2.4), 2.6, [Health()])
     assert health.pause > 4
 
 
