@@ -8,6 +8,8 @@ from __future__ import annotations
 import logging
 from typing import Any
 
+import uvicorn
+
 from gossipgroups.calling.uvicorn_internals import App
 
 _REFUSAL = b"Service Unavailable"
@@ -15,15 +17,16 @@ _HEADERS = ((b"content-type", b"text/plain; charset=utf-8"), (b"content-length",
 
 
 class RequestLimit:
-    """Answers 503 while `limit` requests are open. As in uvicorn, WebSockets count, but are never refused."""
+    """Answers 503 at the limit of open requests. As in uvicorn, WebSockets count, but are never refused."""
 
-    def __init__(self, app: App, limit: int) -> None:
-        self._app, self._limit = app, limit
+    def __init__(self, app: App, config: uvicorn.Config) -> None:
+        self._app, self._config = app, config
         self._count = 0
 
     async def __call__(self, scope: Any, receive: Any, send: Any) -> None:
         """Run or refuse a request."""
-        if scope["type"] == "http" and self._count >= self._limit:
+        limit = self._config.limit_concurrency
+        if scope["type"] == "http" and limit is not None and self._count >= limit:
             # Operators may have alerts for uvicorn's message.
             logging.getLogger("uvicorn.error").warning("Exceeded concurrency limit.")
             await send({"type": "http.response.start", "status": 503, "headers": _HEADERS})

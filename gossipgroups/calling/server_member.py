@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from threading import RLock
 from typing import Any
 
@@ -25,23 +26,29 @@ class ServerMember:
         coordinator: BlockingCoordinator,
         group: Name,
         member_id: Name | None,
-        capabilities: dict[str, Any],
+        read_capabilities: Callable[[], dict[str, Any]],
     ) -> None:
         self._coordinator, self._group, self._member_id = coordinator, group, member_id
-        self.capabilities = capabilities
+        self._read_capabilities = read_capabilities
         self.has_joined = False
-        self._given_port = check_port(capabilities)
+        self._given_port = check_port(self.capabilities)
         self._may_drain = self._is_draining = False
         self._lock = RLock()
         """Held from reading the capabilities until they are queued, so that the latest are sent last."""
+
+    @property
+    def capabilities(self) -> dict[str, Any]:
+        """The server's attribute, which a program may replace."""
+        return self._read_capabilities()
 
     def update(self, changes: dict[str, Any]) -> Request[None]:
         """Change some capabilities. Raises `InvalidValue` or `LimitExceeded`, and then changes nothing."""
         with self._lock:
             encode_capabilities(_marked(self.capabilities | changes, is_draining=self._may_drain))
-            self.capabilities.update(changes)
-            if "port" in changes:
+            # A program may pass back all that it has read, including the port that the server chose.
+            if "port" in changes and changes["port"] != self.capabilities.get("port"):
                 self._given_port = port_of(changes)
+            self.capabilities.update(changes)
             return self._publish()
 
     def keep_room_for_drain(self) -> None:

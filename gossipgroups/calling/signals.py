@@ -20,6 +20,9 @@ Listener = Callable[[int, FrameType | None], object]
 class _SharedHandler:
     """The handler of one signal, from the start of the first server until the end of the last."""
 
+    _is_replaying = False
+    """Whether a signal that has stopped the servers is being passed on to the earlier handlers."""
+
     def __init__(self, number: int) -> None:
         self.listeners: list[Listener] = []
         self._number = number
@@ -27,20 +30,31 @@ class _SharedHandler:
         self._previous = signal.signal(number, self)
 
     def __call__(self, number: int, frame: FrameType | None) -> None:
-        if not self.listeners:  # a handler that had displaced this one has put it back
+        # Without listeners, this is left from an earlier server, and a later handler has kept it.
+        if self.listeners:
+            self._was_called = True
+            for listener in list(self.listeners):
+                listener(number, frame)
+        elif _SharedHandler._is_replaying:
+            self._call_previous()
+        else:
             self._restore_previous()
             signal.raise_signal(number)
-            return
-        self._was_called = True
-        for listener in list(self.listeners):
-            listener(number, frame)
 
     def uninstall(self) -> None:
         is_displaced = signal.getsignal(self._number) is not self
         if not is_displaced:  # a later handler must stay
             self._restore_previous()
         was_called, self._was_called = self._was_called, False
-        if was_called and callable(self._previous) and self._previous_needs_signal():
+        if was_called:
+            _SharedHandler._is_replaying = True
+            try:
+                self._call_previous()
+            finally:
+                _SharedHandler._is_replaying = False
+
+    def _call_previous(self) -> None:
+        if callable(self._previous) and self._previous_needs_signal():
             # A real signal would also wake the event loop's handler a second time.
             self._previous(self._number, inspect.currentframe())
 

@@ -19,7 +19,13 @@ App = Callable[[Any, Any, Any], Awaitable[None]]
 """An ASGI application."""
 
 HOOKS = ("capture_signals", "handle_exit", "startup", "main_loop", "on_tick", "shutdown")
-SERVER_NAMES = ("config.loaded_app", "lifespan.state", "server_state.connections", "server_state.tasks")
+SERVER_NAMES = (
+    "config.http_protocol_class",
+    "config.loaded_app",
+    "lifespan.state",
+    "server_state.connections",
+    "server_state.tasks",
+)
 CONNECTION_NAMES = ("client", "resume_writing", "scope", "shutdown", "transport")
 
 
@@ -54,6 +60,18 @@ def add_middleware(server: uvicorn.Server, wrap: Callable[[App], App]) -> None:
     """Give a starting server a configuration of its own, whose requests pass through `wrap`'s result."""
     server.config = copy(server.config)  # another server may use the caller's object
     server.config.loaded_app = wrap(server.config.loaded_app)
+
+
+def hide_concurrency_limit(server: uvicorn.Server) -> None:
+    """Keep a starting server's connections from applying `limit_concurrency`, which the program can read."""
+    create_protocol: Any = server.config.http_protocol_class
+
+    def create_unlimited(config: uvicorn.Config, **options: Any) -> Any:
+        unlimited = copy(config)
+        unlimited.limit_concurrency = None
+        return create_protocol(config=unlimited, **options)
+
+    server.config.http_protocol_class = create_unlimited  # type: ignore[assignment]
 
 
 def replace_lifespan(server: uvicorn.Server, state: dict[str, Any]) -> None:

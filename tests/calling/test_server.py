@@ -502,6 +502,20 @@ async def test_concurrency_limit_counts_requests_but_not_idle_connections(world,
     world.serve("a", config={"limit_concurrency": 4})
     await world.call(program)
     assert caplog.text.count("Exceeded concurrency limit") == 2
+    assert world.servers["a"].config.limit_concurrency == 4
+
+
+def test_subclass_can_have_its_own_capabilities_before_the_constructor_runs():
+    class Agent(Server):
+        capabilities = {"model": "small"}  # noqa: RUF012
+
+        def __init__(self, *arguments):
+            self.capabilities = self.capabilities | {"load": 0}
+            super().__init__(*arguments, **self.capabilities)
+
+    server = Agent(config_of(event_source), get_coordinator("gossip://", "a"), GROUP)
+    server.update(load=1)
+    assert server.capabilities == {"model": "small", "load": 1}
 
 
 @pytest.mark.long
@@ -524,6 +538,7 @@ async def test_given_port_is_published_in_each_run(world, given, expected, caplo
             serving = asyncio.create_task(server.serve())
             await asyncio.sleep(1)
             published.append((await coordinator.get_member_capabilities(GROUP, "client"))["port"])
+            server.update(**server.capabilities)
             server.should_exit = True
             await serving
         return published

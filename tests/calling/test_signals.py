@@ -140,3 +140,17 @@ def test_server_that_exits_first_leaves_a_later_handler_in_place():
     signal.signal(signal.SIGTERM, displaced)  # as a plain server does at its exit
     signal.raise_signal(signal.SIGTERM)
     assert calls == ["later", "program"]
+
+
+def test_handler_that_chains_to_an_earlier_run_does_not_raise_the_default(monkeypatch):
+    def chain(number, frame):
+        displaced(number, frame)
+
+    calls = []
+    signal.signal(signal.SIGTERM, signal.SIG_DFL)
+    with listening(signal.SIGTERM, lambda *_: calls.append("first server")):
+        displaced = signal.signal(signal.SIGTERM, chain)
+    with listening(signal.SIGTERM, lambda *_: calls.append("second server")):
+        signal.raise_signal(signal.SIGTERM)
+        monkeypatch.setattr(signal, "raise_signal", calls.append)  # it would end the test's process
+    assert calls == ["second server"]
