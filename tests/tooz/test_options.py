@@ -230,6 +230,14 @@ def test_misspelt_option_is_logged_without_its_value(option, advice, caplog):
     assert "sesame" not in caplog.text
 
 
+@pytest.mark.parametrize(
+    ("query", "is_blank"), [("keys=", True), ("keys&timeout=5", True), ("monkeys=", False)]
+)
+def test_blank_keys_in_the_url_are_reported(query, is_blank, caplog):
+    coordination.get_coordinator(f"gossip://?{query}", b"a")
+    assert ("the traffic is not encrypted" in caplog.text) is is_blank
+
+
 def test_options_of_other_drivers_are_ignored_silently(caplog):
     names = "lock_timeout leader_timeout membership_timeout namespace sentinel cert_key hosts max_pool_size"
     coordination.get_coordinator("gossip://", b"a", lock=None, **dict.fromkeys(names.split(), "1"))
