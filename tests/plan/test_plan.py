@@ -23,6 +23,7 @@ from gossipgroups.protocol.groups.limits import LIMITS
 from gossipgroups.protocol.wire.messages import MAX_LIVE
 from gossipgroups.protocol.wire.seal import SEAL_BYTES, TAGGED_BYTES
 from sims.experiments.plan import Case, goal, ratio, run
+from tests.tiers import defer
 
 ROUNDING = 1.1
 """Tolerance for the discretisation error of quantiles."""
@@ -186,8 +187,8 @@ def test_wait_combines_uniform_period_with_delays() -> None:
 # Comparison with the simulator.
 
 
-@pytest.mark.extended
-@pytest.mark.parametrize("connections", [0, 3])
+@pytest.mark.long
+@pytest.mark.parametrize("connections", defer([0, 3], to="extended", keep=[3]))
 def test_predictions_match_a_short_simulation(connections: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(PRESETS, "lan", lambda: Config.lan().but(connections=connections))
     # Without TCP, the time to the next probe spreads a crash's detection over a whole period.

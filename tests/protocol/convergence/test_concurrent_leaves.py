@@ -9,6 +9,7 @@ from gossipgroups.testing import SimulatedNetwork
 from gossipgroups.testing.medium import Line
 from sims.engine import Simulation, Watcher, address_of
 from tests.support.nodes import Wire
+from tests.tiers import defer
 
 
 def stop_together(seed, size, staying, loss, *, reports_closed_ports):
@@ -24,9 +25,11 @@ def stop_together(seed, size, staying, loss, *, reports_closed_ports):
     return simulation, processes[:staying], processes[staying:]
 
 
-@pytest.mark.extended
+@pytest.mark.long
 @pytest.mark.usefixtures("untraced_test")
-@pytest.mark.parametrize(("loss", "reports_closed_ports"), [(0, True), (0.2, False)])
+@pytest.mark.parametrize(
+    ("loss", "reports_closed_ports"), defer([(0, True), (0.2, False)], to="extended", keep=[(0, True)])
+)
 def test_concurrent_leaves_are_confirmed_promptly(loss, reports_closed_ports):
     unconfirmed = 0
     for seed, staying in enumerate([0, 1, 10] * 3):
