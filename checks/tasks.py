@@ -295,7 +295,11 @@ def _manual() -> Iterator[Task]:
         f"GOSSIPGROUPS_SERVERS=required {TOX} servers -- -k test_recipes",
         (pages("docs/servers.md"),),
     )
-    yield Task("docs-sdks", f"{TOX} sdks -- -k test_manual", (pages("docs/calling.md", "README.md"),))
+    yield Task(
+        "docs-sdks",
+        f"{TOX} sdks -- -k 'test_manual or test_tracing or (test_conversations and manual)'",
+        (pages("docs/calling.md", "docs/deployment.md", "README.md"),),
+    )
     yield Task(
         "docs-networks",
         f"{NO_SKIPS} python -m pytest -q tests/integration/test_networks.py -k documented",
