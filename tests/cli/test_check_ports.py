@@ -60,6 +60,15 @@ def test_open_port_gets_a_connection_without_data(coordinator):
     assert "the published ports of 1 of 1 member(s) accept connections" in found["text"]
 
 
+def test_open_port_whose_calls_fail_gets_a_note(coordinator):
+    with socket.create_server(LOOPBACK) as listener:
+        publish(coordinator, "alpha", {"port": listener.getsockname()[1]})
+        call(coordinator, transport=httpx.MockTransport(lambda request: httpx.Response(503)))
+        found = check()
+    assert "port" in found["note"]
+    assert any("'alpha'" in text and "although the port accepts" in text for text in found["text"])
+
+
 def test_closed_port_is_named_but_wrong_only_while_local_calls_to_its_member_fail(coordinator, udp_port):
     def level():
         found = check()

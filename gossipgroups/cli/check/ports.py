@@ -73,6 +73,12 @@ def diagnose_ports(ports: Sequence[PublishedPort], outcomes: Mapping[Address, Tc
             yield error(Cause.PORT, f"{text}, and calls from this machine fail. {advice}")
         else:
             yield note(Cause.PORT, f"{text}. {advice}. Ignore this if this machine need not call that port")
+    if failing := [port for port in ports if port.is_failing and outcomes.get(port.address) is Tcp.ACCEPTED]:
+        yield note(
+            Cause.PORT,
+            f"the latest call from this machine failed or was cancelled for {_listed(failing)}, although the "
+            "port accepts connections. The server may hang or answer 503: see the caller's log and live page",
+        )
     if untested := tuple(port.member for port in ports if port.address not in outcomes):
         yield note(
             Cause.PORT,
