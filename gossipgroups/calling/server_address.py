@@ -6,11 +6,13 @@ import socket
 from ipaddress import ip_address
 from typing import Any
 
-from gossipgroups.api.arguments import Name
+from gossipgroups.api.arguments import Name, check_group
 from gossipgroups.calling.choice import port_of
 from gossipgroups.calling.router import logger
 from gossipgroups.errors import InvalidValue, shortened
-from gossipgroups.protocol.ids import Address
+from gossipgroups.protocol.groups.view import capabilities_of
+from gossipgroups.protocol.ids import Address, NodeId
+from gossipgroups.protocol.snapshot import Snapshot
 
 _NO_PORT = (None, 0, "0")
 """A program may pass on the port that it gave to uvicorn, where 0 means any."""
@@ -55,6 +57,22 @@ def warn_if_unreachable(listeners: list[Any], published: Address, group: Name) -
             bound=bound_address(candidates[0]),
             address=published,
         )
+
+
+def warn_if_shared(snapshot: Snapshot, own_node: NodeId, published: Address, group: Name) -> None:
+    """Warn if another process publishes the same address, as all workers do that get one `port=`."""
+    for member, record in snapshot.views.get(check_group(group), {}).items():
+        node = snapshot.registers[record.node_id]
+        is_neighbour = node.node_id != own_node and node.address.host == published.host
+        if is_neighbour and port_of(capabilities_of(record)) == published.port:
+            logger.warning(
+                "the server of group %(group_id)r publishes %(address)s, as member %(member_id)r does, so "
+                "calls can reach the wrong process; omit port=, or give each process a port of its own",
+                group_id=group,
+                address=published,
+                member_id=member,
+            )
+            return
 
 
 def _accepts(listener: Any, host: str) -> bool:

@@ -8,10 +8,11 @@ from threading import RLock
 from typing import Any
 
 from gossipgroups.api.arguments import Name
+from gossipgroups.api.base import snapshot_of
 from gossipgroups.blocking import BlockingCoordinator, Request
 from gossipgroups.calling.advertising import START_CHECK_INTERVAL, advertised, wait_for_callers
 from gossipgroups.calling.choice import DRAINING, port_of
-from gossipgroups.calling.server_address import bound_address, check_port, warn_if_unreachable
+from gossipgroups.calling.server_address import bound_address, check_port, warn_if_shared, warn_if_unreachable
 from gossipgroups.errors import CoordinatorClosed, GroupNotCreated, MemberNotJoined
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.registers import encode_capabilities
@@ -68,8 +69,11 @@ class ServerMember:
             try:
                 if self.capabilities != joined_with:
                     _ = self._publish()
-                address = Address(self._coordinator.node.address.host, port)
+                node = self._coordinator.node
+                address = Address(node.address.host, port)
                 warn_if_unreachable(listeners, address, self._group)
+                if self._given_port is not None:
+                    warn_if_shared(snapshot_of(self._coordinator), node.node_id, address, self._group)
                 await asyncio.Event().wait()
             finally:
                 self.has_joined = False

@@ -548,6 +548,20 @@ async def test_given_port_is_published_in_each_run(world, given, expected, caplo
 
 
 @simulated
+async def test_port_that_another_process_of_the_host_publishes_is_reported(world, caplog):
+    async def program(coordinator):
+        async with get_coordinator("gossip://seed/shop?bind=0.0.0.0:0", "worker") as other:
+            await other.join_group(GROUP, {"port": 8000}, create=True)
+            for port in (8001, 8000):
+                assert "wrong process" not in caplog.text
+                async with Server(config_of(event_source), coordinator, GROUP, port=port).in_lifespan():
+                    pass
+
+    await world.call(program)
+    assert "as member 'worker' does" in caplog.text
+
+
+@simulated
 async def test_mapped_port_that_leads_to_loopback_is_reported(world, caplog):
     world.serve("a", config={"host": "127.0.0.1", "port": 80}, port=18000)
     await trio.sleep(1)
