@@ -281,7 +281,8 @@ class Exchange:
 
     def _advice_for(self, error: BaseException) -> str:
         if self._is_unsent(error):
-            return "nothing was sent; check that its server is reachable there, and its certificate if any"
+            certificate = ", and its certificate" if self._request.url.scheme in ("https", "wss") else ""
+            return f"nothing was sent; check that its server is reachable at that published port{certificate}"
         if isinstance(error, self.http.PoolTimeout):
             return "nothing was sent; close unused responses, or raise the limits of the inner transport"
         if isinstance(error, self.http.LocalProtocolError | self.http.UnsupportedProtocol):

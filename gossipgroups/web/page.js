@@ -103,7 +103,7 @@
   };
 
   // Each outcome has a shape as well as a colour.
-  const MARKS = { succeeded: "·", rejected: "4", failed: "!", outage: "×", cancelled: "?" };
+  const MARKS = { succeeded: "·", rejected: "r", failed: "!", outage: "×", cancelled: "?" };
   const mark = (outcome) => make("span", MARKS[outcome], { "data-outcome": outcome, title: outcome });
 
   const calledMember = ({ member_id, address, problem, attempts, recent }, outcomes) =>
