@@ -161,7 +161,7 @@ class NamedSeeds:
 
     @property
     def pending(self) -> tuple[str, ...]:
-        """The seeds whose first lookup has neither succeeded nor failed yet."""
+        """The seeds whose first lookup has no result yet. Until a seed is known, each poll is a first."""
         return tuple(seed for seed, lookup in self._lookups.items() if not lookup.has_finished)
 
     async def addresses(self, retry: float | None = None) -> tuple[Address, ...]:
@@ -193,6 +193,8 @@ class NamedSeeds:
         """Refresh until cancelled, with a backoff that starts at `retry` seconds."""
         async with trio.open_nursery() as nursery:
             for retries in itertools.count():
+                if not self.known:
+                    self._forget_failures()
                 if retries or self.pending or not self.known:  # otherwise the caller has just refreshed
                     nursery.start_soon(self.refresh, on_change)
                 await trio.sleep(backoff(retries, initial=retry, maximum=MAX_RETRY_GROWTH * retry))
@@ -229,6 +231,16 @@ class NamedSeeds:
         if (neighbours := self._neighbours.pop(service, None)) is not None:
             with self._mdns_errors, contextlib.suppress(*LOOKUP_ERRORS):  # the announcement expires anyway
                 await neighbours.withdraw()
+
+    def _forget_failures(self) -> None:
+        """Make the names that have not resolved pending again.
+
+        Otherwise the first answer of the next round would end the wait for the others. A seed that hears its
+        own name first would then start a second cluster, although another seed's name resolves too.
+        """
+        for seed, lookup in self._lookups.items():
+            if not is_local(seed):
+                lookup.has_finished = False
 
     def _set_targets(self, parent: _Lookup, targets: tuple[str, ...]) -> None:
         """Replace the targets of a lookup, and drop the state of seeds that are no longer named."""

@@ -335,3 +335,19 @@ async def test_node_that_becomes_a_seed_late_still_waits_for_the_others(autojump
     async with open_coordinators(0, ["one", "two", "gone"]) as cluster:
         cluster.launch("two")
         assert await cluster.network.run("one", names) == {"one", "two"}
+
+
+@pytest.mark.parametrize("slower", ["one", "two"])
+@pytest.mark.parametrize("failed_rounds", [0, 1, 3])
+async def test_names_that_begin_to_resolve_together_are_all_awaited(slower, failed_rounds, autojump_clock):
+    """A seed that heard only its own name would start a second cluster."""
+    addresses = {"one": "10.0.0.1", "two": "10.0.0.2"}
+    lookups = dict.fromkeys(addresses, 0)
+
+    class LateNames:
+        async def look_up(self, name):
+            lookups[name] += 1
+            await trio.sleep(0.02 if name == slower else 0.01)
+            return [addresses[name]] if lookups[name] > failed_rounds else []
+
+    assert len(await NamedSeeds(["one:7946", "two:7946"], resolver=LateNames()).addresses(retry=0.25)) == 2
