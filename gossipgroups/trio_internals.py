@@ -18,11 +18,15 @@ from gossipgroups.errors import InvalidValue
 from gossipgroups.green_threads import NativeLocal, NativeThread, native
 
 SIMULATION_NAMES = (
-    "_core._mock_clock",
+    "_core._mock_clock.MockClock._autojump",
     "_core._run._ALLOW_DETERMINISTIC_SCHEDULING",
     "_core._run._r",
     "_core._run.CancelStatus._scope",
     "_core._run.CancelStatus.parent",
+    "_core._run.Deadlines.expire",
+    "_core._run.GLOBAL_RUN_CONTEXT",
+    "_core._run.Runner.deadlines",
+    "_core._run.Runner.runq",
     "_core._wakeup_socketpair",
     "_threads.start_thread_soon",
     "lowlevel.Task._cancel_status",

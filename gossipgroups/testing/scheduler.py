@@ -1,4 +1,4 @@
-"""Control over trio's scheduler: suspending tasks, overriding shields and fixing the task order.
+"""Control over trio's scheduler: suspended tasks, overridden shields, the task order and the clock's jumps.
 
 trio has no public API for these, so list each private name in `trio_internals.SIMULATION_NAMES`. Importing
 this module must not need them. The instruments slow down all tasks, so they are installed only while a
@@ -22,6 +22,7 @@ from gossipgroups.trio_internals import check_simulation_support
 
 _order_of_new_runs: ContextVar[Random | None] = ContextVar("gossipgroups.testing.order", default=None)
 _orders_of_run: RunVar[tuple[Random, ...]] = RunVar("gossipgroups.testing.orders", default=())
+_shortcuts: RunVar[tuple[Callable[[], None], ...]] = RunVar("gossipgroups.testing.shortcuts", default=())
 START_WORKER = (sys.modules.get("trio._threads"), "start_thread_soon")
 """The owner and name of the function with which `trio.to_thread` passes work to a thread."""
 
@@ -39,7 +40,7 @@ def seeded_scheduler(seed: int) -> Iterator[None]:
     if in_run:
         _orders_of_run.set((*_orders_of_run.get(), order))
     try:
-        with _order.applied():
+        with _patches.applied():
             yield
     finally:
         _order_of_new_runs.reset(token)
@@ -65,8 +66,38 @@ class _Order:
         return _order_of_new_runs.get() or next(iter(_orders_of_run.get()), None)
 
 
-_order = Patches(
+@contextmanager
+def before_each_jump(shortcut: Callable[[], None]) -> Iterator[None]:
+    """Call a function, outside any task, whenever all tasks wait and the clock would jump at once.
+
+    The function may advance the clock and wake tasks. It is called only inside a `seeded_scheduler` block.
+    """
+    _shortcuts.set((*_shortcuts.get(), shortcut))
+    try:
+        yield
+    finally:
+        _shortcuts.set(tuple(other for other in _shortcuts.get() if other is not shortcut))
+
+
+def _wrap_autojump(autojump: Callable[[Any], None]) -> Callable[[Any], None]:
+    def jump_after_shortcuts(clock: Any) -> None:
+        if clock.autojump_threshold == 0 and clock.rate == 0:
+            runner = sys.modules["trio._core._run"].GLOBAL_RUN_CONTEXT.runner
+            for shortcut in _shortcuts.get():
+                shortcut()
+                # trio does this before each batch of tasks. A deadline may have been moved to the present.
+                runner.deadlines.expire(clock.current_time())
+                if runner.runq:
+                    return
+        autojump(clock)
+
+    return jump_after_shortcuts
+
+
+_MOCK_CLOCK = getattr(sys.modules.get("trio._core._mock_clock"), "MockClock", None)
+_patches = Patches(
     {(sys.modules.get("trio._core._run"), name): _Order for name in ("_r", "_ALLOW_DETERMINISTIC_SCHEDULING")}
+    | {(_MOCK_CLOCK, "_autojump"): _wrap_autojump}
 )
 
 

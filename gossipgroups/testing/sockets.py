@@ -13,7 +13,10 @@ import random
 from collections import Counter, deque
 from collections.abc import Callable
 from dataclasses import dataclass, replace
+from functools import partial
 from heapq import heappop, heappush
+from math import inf
+from typing import Any
 
 import trio
 
@@ -21,6 +24,7 @@ from gossipgroups.errors import InvalidValue
 from gossipgroups.protocol.ids import Address
 from gossipgroups.testing.connections import Action, Tcp
 from gossipgroups.testing.medium import BOOKKEEPING_BYTES, BUFFER_BYTES, REFUSAL_BYTES, Line, Medium
+from gossipgroups.testing.scheduler import before_each_jump
 from gossipgroups.testing.translation import Translation
 from gossipgroups.transport.udp.interface import MAX_BATCH, QUOTED
 
@@ -30,6 +34,8 @@ TURN_DURATION = 0.0005
 """Seconds that a coordinator spends on one batch. Datagrams that arrive meanwhile form the next batch, as in
 a real process; otherwise each would get a separate reply.
 """
+SAME_INSTANT = 1e-6
+"""Seconds within which two deadlines may expire together, because a jump of the clock is rounded."""
 FIRST_DYNAMIC_PORT, LAST_PORT = 49_152, 65_535
 
 
@@ -293,20 +299,13 @@ class SimulatedUdp:
         self._sleep.deadline = min(self._sleep.deadline, time)
 
     async def _run(self) -> None:
+        context = trio.lowlevel.current_task().context
         try:
-            while self.sockets or self._in_flight or self._calls:
-                due = self._in_flight[0][0] if self._in_flight else float("inf")
-                if self._calls:
-                    due = min(due, self._calls[0][0])
-                if self._waking:
-                    due = min(due, next(iter(self._waking)).busy_until)
-                with trio.CancelScope(deadline=due) as self._sleep:
-                    await trio.sleep_forever()
-                self._deliver(trio.current_time())
-                while self._calls and self._calls[0][0] <= trio.current_time():
-                    _, _, _, action = heappop(self._calls)
-                    action()
-                self._wake_idle(trio.current_time())
+            with before_each_jump(partial(context.run, self._work_ahead)):
+                while self.sockets or self._in_flight or self._calls:
+                    with trio.CancelScope(deadline=self._next_due()) as self._sleep:
+                        await trio.sleep_forever()
+                    self._process_due(trio.current_time())
         finally:
             # If the trio run was cancelled, the next one must start with an empty network.
             self.sockets.clear()
@@ -314,6 +313,41 @@ class SimulatedUdp:
             self._calls.clear()
             self._waking.clear()
             self._token = None
+
+    def _work_ahead(self) -> None:
+        """While all tasks wait, advance the clock and do the delivery task's work, until another task is due.
+
+        Waking the task costs several times as much as a segment does. It would run alone, so this changes no
+        time and no order. The last event is left to the task, which may end after it.
+        """
+        clock: Any = trio.lowlevel.current_clock()
+        sleep, self._sleep = self._sleep, trio.CancelScope()
+        due, sleep.deadline = sleep.deadline, inf  # so that trio reports the next deadline of the other tasks
+        while self.sockets or len(self._in_flight) + len(self._calls) > 1:
+            others = trio.lowlevel.current_statistics()
+            is_first = due - clock.current_time() + SAME_INSTANT < others.seconds_to_next_deadline
+            if others.tasks_runnable or others.run_sync_soon_queue_size or not is_first:
+                break
+            while (now := clock.current_time()) < due:  # a jump can fall short by a rounding error
+                clock.jump(due - now)
+            self._process_due(now)
+            due = self._next_due()
+        self._sleep, sleep.deadline = sleep, due
+
+    def _next_due(self) -> float:
+        due = self._in_flight[0][0] if self._in_flight else inf
+        if self._calls:
+            due = min(due, self._calls[0][0])
+        if self._waking:
+            due = min(due, next(iter(self._waking)).busy_until)
+        return due
+
+    def _process_due(self, now: float) -> None:
+        self._deliver(now)
+        while self._calls and self._calls[0][0] <= trio.current_time():
+            _, _, _, action = heappop(self._calls)
+            action()
+        self._wake_idle(trio.current_time())
 
     def _wake_idle(self, now: float) -> None:
         while self._waking and (socket := next(iter(self._waking))).busy_until <= now:
