@@ -6,14 +6,13 @@
 from __future__ import annotations
 
 import asyncio
-import gc
 import os
 import random
 import threading
 import warnings
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import ExitStack, contextmanager, nullcontext
+from collections.abc import Awaitable, Callable
+from contextlib import ExitStack, nullcontext
 from contextvars import copy_context
 from dataclasses import dataclass, field
 from functools import partial
@@ -29,6 +28,7 @@ from gossipgroups.plan.bounds import rest_seconds
 from gossipgroups.testing.backends import infer_backend
 from gossipgroups.testing.cluster import READY_TIMEOUT, Check, Cluster, Program
 from gossipgroups.testing.history import History
+from gossipgroups.testing.leaks import ignoring_leaks
 from gossipgroups.testing.network import SimulatedNetwork
 from gossipgroups.testing.scheduler import seeded_scheduler
 from gossipgroups.testing.steps import Step, Wait
@@ -100,8 +100,12 @@ class Schedule:
             checks = {"always": always, "after_calm": after_calm, "final": final, "ready": ready}
             play = partial(cluster.play, actions, **checks, within=within, ready_within=ready_within)
             try:
-                with _ignoring_leaks(network) if sockets else nullcontext():
-                    run_in_virtual_time(self.seed, play)
+                with (
+                    ignoring_leaks(play, lambda: network._has_killed)
+                    if sockets
+                    else nullcontext(play) as main
+                ):
+                    run_in_virtual_time(self.seed, main)
             except BaseException as group:
                 error = first_exception(group)  # hypothesis distinguishes failures by their origin
                 self._annotate(error, cluster, page)
@@ -152,17 +156,6 @@ def _warning_of(cluster: Cluster) -> str | None:
             "itself; checks receive only the running hosts, so make it run until it is stopped"
         )
     return None
-
-
-@contextmanager
-def _ignoring_leaks(network: SimulatedNetwork) -> Iterator[None]:
-    """Finalise the clients that crashed programs could not close, which warn unlike in a real crash."""
-    with warnings.catch_warnings(action="ignore", category=ResourceWarning):
-        try:
-            yield
-        finally:
-            if network._has_killed:
-                gc.collect()
 
 
 class _Timeline(str):
