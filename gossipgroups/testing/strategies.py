@@ -5,11 +5,9 @@
     def test_every_shard_has_one_owner(schedule):
         schedule.play(agent, after_calm=each_shard_has_one_owner, within=10)
 
-Every choice lists its simplest value first, because hypothesis shrinks towards it. A step uses at most five
-choices: hypothesis cannot delete a larger list element in a single shrink attempt.
-
-The choices come from `st.randoms`, which shrinks like any strategy but has no parts. Hypothesis follows an
-example that has parts with several near copies, so that a search would try few different schedules.
+Hypothesis chooses only the seed of an ordinary RNG, from which the steps are drawn. Their distribution is
+therefore independent of hypothesis, which favours small numbers, and of the way in which they shrink, which
+is the subject of `shrinking.py`.
 """
 
 from __future__ import annotations
@@ -24,7 +22,18 @@ from hypothesis import HealthCheck, Phase, settings
 from hypothesis import strategies as st
 
 from gossipgroups.errors import InvalidValue, shortened
+from gossipgroups.testing.edits import Custom
+from gossipgroups.testing.patterns import (  # noqa: F401  (released in 0.9.0)
+    DRAIN_WAITS,
+    HANG_WAITS,
+    START_WAITS,
+    WAITS,
+    Actions,
+    Patterns,
+    draw_wait,
+)
 from gossipgroups.testing.schedule import Schedule
+from gossipgroups.testing.shrinking import shrinkable_schedules
 from gossipgroups.testing.steps import (
     BadLines,
     Busy,
@@ -37,34 +46,28 @@ from gossipgroups.testing.steps import (
     Start,
     Step,
     Stop,
-    Wait,
+    Wait,  # noqa: F401  (released in 0.1.0)
 )
 
-WAITS = ((0, 0), (1, 1), (0.1, 1), (5, 1), (20, 1), (0, 0.1), (10, 1), (0, 10))
-"""Ranges of the delay after a step, each as its start and width in seconds. They fall within a handover, a
-probe period and a suspicion timeout, and past removal."""
 FIRST_WAITS = ((0, 1), (0, 10))
 """Ranges of the delay before the first step, which would otherwise meet the program's timers in one phase."""
-DRAIN_WAITS = ((0, 1), (0, 0.1))
-"""Ranges of the time for which a host drains before its machine is lost."""
-HANG_WAITS = ((5, 1), (1, 10))
-"""Ranges of the time for which a program hangs before its machine reboots."""
 FAULTS: tuple[type[Step], ...] = (Crash, Stop, Partition, Cut, Pause, BadLines)
 """The default fault types for `schedules`."""
 ALL_FAULTS: tuple[type[Step], ...] = (*FAULTS, Busy)
 
 MOST = 10
 """Default limit on the number of faults in a schedule."""
-EMPTY_ODDS, PATTERN_ODDS, END_ODDS, OMISSION_ODDS = 64, 4, 4, 32
-"""One in this many schedules has no step, begins with a pattern, ends after any given fault, and omits any
-given step of its pattern. Omissions let a failure shrink to the steps that matter."""
+EMPTY_ODDS, END_ODDS, END_ODDS_AFTER_PATTERN = 64, 4, 2
+"""One in this many schedules has no step, ends after any given fault, and ends after its pattern."""
+PATTERN_ODDS, OMISSION_ODDS = 4, 32  # released in 0.9.0
 
 PATIENT: settings
 """Settings for tests that play schedules: `@settings(PATIENT, max_examples=200)`.
 
 They disable the deadline, which a schedule would exceed, and the explain phase, whose line tracing makes runs
 five times slower. They allow filters that reject most schedules, because drawing one costs far less than
-playing it."""
+playing it. They report one failure at a time, because hypothesis would otherwise go on searching after the
+first, and then shrink each."""
 
 
 def __getattr__(name: str) -> settings:
@@ -72,6 +75,7 @@ def __getattr__(name: str) -> settings:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     return settings(
         deadline=None,
+        report_multiple_bugs=False,
         phases=tuple(phase for phase in Phase if phase is not Phase.explain),
         suppress_health_check=[*settings().suppress_health_check, HealthCheck.filter_too_much],
     )
@@ -117,7 +121,8 @@ def schedules(
             kinds += [partial(_draw_custom, alternative) for alternative in _alternatives_of(also)]
         if not kinds:
             raise InvalidValue(f"'also' must be able to draw a step if there are no faults, got {also!r}")
-        return _schedules(hosts, kinds, _patterns(faults, targets), most)
+        draw_actions = partial(_draw_actions, kinds, Patterns(faults, targets), most, also is not None)
+        return shrinkable_schedules(hosts, faults, targets, draw_actions)
 
     # `also` may refer to names that are defined later.
     return build() if also is None else st.deferred(build)
@@ -125,103 +130,40 @@ def schedules(
 
 _Kind = Callable[[st.DrawFn, Random], Step]
 """Draws a fault of one type, or a custom step."""
-_Pattern = Callable[[Random], list[Step]]
-"""Draws two related faults, with their delays and recoveries."""
-_FAULTS_IN_PATTERN = 2
-_CHOICES = st.randoms(use_true_random=False)
 
 
-@st.composite
-def _schedules(
-    draw: st.DrawFn, hosts: tuple[str, ...], kinds: list[_Kind], patterns: list[_Pattern], most: int
-) -> Schedule:
-    rng = draw(_CHOICES)
-    # This choice is first, because hypothesis varies only the first choices of its early examples.
-    is_empty = _rarely(rng, EMPTY_ODDS)
-    seed = rng.randint(0, 2**16)
-    remaining = min(most, drawing.most)
-    if is_empty or remaining < 1:
-        return Schedule(hosts, (), seed)
-    delay = _draw_wait(rng, FIRST_WAITS)
-    steps: list[Step] = []
-    has_ended = False
-    if patterns and remaining >= _FAULTS_IN_PATTERN and rng.randrange(PATTERN_ODDS) == PATTERN_ODDS - 1:
-        pattern = rng.choice(patterns)(rng)
-        steps += [step for step in pattern if isinstance(step, Wait) or not _rarely(rng, OMISSION_ODDS)]
-        steps += _draw_wait(rng, WAITS)
-        remaining -= _FAULTS_IN_PATTERN
-        has_ended = _rarely(rng, END_ODDS)
+def _draw_actions(
+    kinds: list[_Kind], patterns: Patterns, most: int, has_custom_steps: bool, draw: st.DrawFn, rng: Random
+) -> Actions:
+    most = min(most, drawing.most)
+    if most < 1 or _rarely(rng, EMPTY_ODDS):
+        return []
+    actions: Actions = [draw_wait(rng, FIRST_WAITS)]
+    remaining, has_ended = most, False
+    # A pattern has no custom steps, so it must leave room for them.
+    if pattern := patterns.draw(rng, most // 2 if has_custom_steps else most):
+        actions += [*pattern, draw_wait(rng, WAITS)]
+        remaining -= sum(isinstance(action, ALL_FAULTS) for action in pattern)
+        has_ended = _rarely(rng, END_ODDS if has_custom_steps else END_ODDS_AFTER_PATTERN)
     recoveries: list[Step] = []
     while remaining > 0 and not has_ended:
         step = rng.choice(kinds)(draw, rng)
-        should_recover = rng.choice((False, True))
-        wait = _draw_wait(rng, WAITS)
-        steps += [step, *wait]
+        wait = draw_wait(rng, WAITS)
+        actions += [step, wait]
         if (recovery := _recovery_for(step)) is not None:
             recoveries.append(recovery)
-        if should_recover and recoveries:  # the oldest first, so that faults overlap
-            steps += [recoveries.pop(0), *wait]
+        should_recover = bool(recoveries) and rng.choice((False, True))
+        if should_recover:
+            recovery = recoveries.pop(0)  # the oldest first, so that faults overlap
+            actions += [recovery, draw_wait(rng, START_WAITS) if isinstance(recovery, Start) else wait]
         remaining -= 1
         has_ended = _rarely(rng, END_ODDS)
-    return Schedule(hosts, (*delay, *steps), seed)
+    return actions
 
 
 def _rarely(rng: Random, odds: int) -> bool:
-    """Return true once in `odds` times, and whenever hypothesis can shrink the choice."""
+    """Return true once in `odds` times."""
     return rng.randrange(odds) == 0
-
-
-def _draw_wait(rng: Random, ranges: tuple[tuple[float, float], ...]) -> list[Step]:
-    """Draw a range and three decimal digits of a position in it, as one choice. A wait of 0 is no step.
-
-    Hypothesis shrinks an integer by clearing its high bits. These hold the last digits, so that 5.437 shrinks
-    to 5.43, 5.4 and 5. The number of ranges must therefore be a power of two.
-    """
-    digits, index = divmod(rng.randrange(len(ranges) * 16**3), len(ranges))
-    start, width = ranges[index]
-    fraction = sum((digits >> 4 * place & 15) * 10 // 16 / 10 ** (place + 1) for place in range(3))
-    seconds = float(round(start + width * fraction, 4))
-    return [Wait(seconds)] if seconds else []
-
-
-def _patterns(faults: Collection[type[Step]], targets: Sequence[str]) -> list[_Pattern]:
-    """Return the everyday combinations of these faults that independent draws would rarely produce."""
-    exits: list[Callable[[str], Step]] = []
-    if Crash in faults:
-        exits += [Crash, partial(Crash, silent=True)]
-    if Stop in faults:
-        exits.append(Stop)
-
-    def restart_together(rng: Random) -> list[Step]:
-        first = rng.choice(targets)
-        second = rng.choice([host for host in targets if host != first])
-        end = rng.choice(exits)
-        outage = _draw_wait(rng, WAITS)
-        return [end(first), end(second), *outage, Start(first), Start(second)]
-
-    def lose_while_draining(rng: Random) -> list[Step]:
-        host = rng.choice(targets)
-        return [Stop(host), *_draw_wait(rng, DRAIN_WAITS), Crash(host, silent=True)]
-
-    def crash_during_a_transfer(rng: Random) -> list[Step]:
-        host = rng.choice(targets)
-        return [BadLines(latency=0.3), *_draw_wait(rng, WAITS), Crash(host)]
-
-    def hang_and_reboot(rng: Random) -> list[Step]:
-        # The hung program's kernel accepts requests, which then get neither a reply nor a reset.
-        host = rng.choice(targets)
-        return [Busy(host), *_draw_wait(rng, HANG_WAITS), Crash(host, silent=True), Start(host)]
-
-    patterns: list[_Pattern] = []
-    if exits and len(set(targets)) > 1:
-        patterns.append(restart_together)
-    if Stop in faults and Crash in faults:
-        patterns.append(lose_while_draining)
-    if BadLines in faults and Crash in faults:
-        patterns.append(crash_during_a_transfer)
-    if Busy in faults and Crash in faults:
-        patterns.append(hang_and_reboot)
-    return patterns
 
 
 def _validate(hosts: object, faults: object, spare: Collection[str], also: object) -> None:
@@ -249,7 +191,7 @@ def _alternatives_of(also: st.SearchStrategy[Step]) -> list[st.SearchStrategy[St
 
 
 def _draw_custom(strategy: st.SearchStrategy[Step], draw: st.DrawFn, rng: Random) -> Step:
-    return draw(strategy)
+    return Custom(draw(strategy))
 
 
 def _draw_fault(
@@ -273,6 +215,9 @@ def _draw_fault(
 
 def _recovery_for(step: Step) -> Step | None:
     match step:
+        case Custom(own):
+            recovery = _recovery_for(own)
+            return None if recovery is None else Custom(recovery)
         case Crash(host) | Stop(host):
             return Start(host)
         case Pause(host) | Busy(host):

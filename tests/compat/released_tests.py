@@ -29,8 +29,17 @@ SKIPPED = {
         "it expects an early switch of keys to split the cluster": (
             "cli/test_keys.py::test_keys_list_shows_node_cut_off_by_rotation",
         ),
+        "its schedule now shrinks to the Start alone": (
+            "testing/test_schedules.py::test_single_fault_schedules_can_include_a_restart",
+        ),
     },
     "8b341762": {
+        "its schedule now shrinks to the Start alone": (
+            "testing/test_schedules.py::test_single_fault_schedules_can_include_a_restart",
+        ),
+        "a seed now shrinks to 0 or not at all, because each attempt costs a play": (
+            "testing/test_strategies.py::test_failure_that_needs_no_fault_shrinks_to_no_step",
+        ),
         "with few calls, a member's pause now also lasts for a number of calls": (
             "calling/test_transports.py::test_failing_member_is_avoided_reported_and_used_again",
         ),

@@ -70,7 +70,7 @@ OTHER_WORDS = {
     *("__cause__", "CancelledError", "create_task", "gather", "TaskGroup"),
     *("add_signal_handler", "loop", "threading"),
     *("app", "mount"),  # from Starlette
-    *("max_examples", "settings"),  # from hypothesis
+    *("max_examples", "report_multiple_bugs", "settings", "target"),  # from hypothesis
     *("PATIENT", "schedules", "strategies"),
     *inspect.signature(schedules).parameters,
     *(name for name in vars(Cluster) if not name.startswith("_")),

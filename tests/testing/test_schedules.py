@@ -226,10 +226,10 @@ def test_schedules_contain_only_requested_faults_and_recoveries(schedule: Schedu
 
 
 def test_single_fault_schedules_can_include_a_restart() -> None:
-    found = find(
-        schedules(HOSTS, most=1), lambda schedule: any(isinstance(step, Start) for step in schedule.steps)
-    )
-    assert found.steps[1:] == (Start("one"),)
+    def restarts(schedule: Schedule) -> bool:
+        return {Stop, Start} <= {type(step) for step in schedule.steps}
+
+    assert find(schedules(HOSTS, most=1), restarts).steps == (Stop("one"), Start("one"))
 
 
 @pytest.mark.usefixtures("untraced_test")
@@ -364,7 +364,7 @@ def test_printed_schedule_is_reproducible_across_processes(backend: Backend) -> 
     assert len(outputs) == 1
 
 
-@pytest.mark.long
+@pytest.mark.extended
 @pytest.mark.usefixtures("untraced_test")
 @pytest.mark.parametrize("kind", FAULTS)
 def test_shrinking_removes_irrelevant_steps(kind: type[Step]) -> None:

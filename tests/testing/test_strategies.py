@@ -77,6 +77,56 @@ def test_everyday_pattern_occurs_in_nearly_every_search(pattern):
     assert len(misses) <= 2
 
 
+def effective_restarts(schedule):
+    """Return the exits and starts that have an effect, each with its time."""
+    now, down, changes = 0, set(), []
+    for step in schedule.steps:
+        if isinstance(step, Wait):
+            now += step.seconds
+        elif isinstance(step, Crash | Stop | Start) and (step.host in down) == isinstance(step, Start):
+            down ^= {step.host}
+            changes.append((now, step))
+    return changes
+
+
+def races_in(schedule, begin, end):
+    """Name the changes that happen to a cluster between `begin` and `end` seconds after a start."""
+    changes, found = effective_restarts(schedule), set()
+    for index, (started, start) in enumerate(changes):
+        for now, step in changes[index + 1 :] if isinstance(start, Start) else ():
+            if begin < now - started < end:
+                found.add(("own" if step.host == start.host else "other", type(step)))
+            if step.host == start.host:
+                break
+    return found
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("begin", [0, 0.3, 0.6, 0.9])
+def test_each_change_meets_a_brief_moment_of_a_start_in_nine_of_ten_searches(begin):
+    found = [{race for each in search(n) for race in races_in(each, begin, begin + 0.3)} for n in range(40)]
+    for race in [("own", Stop), ("own", Crash), ("other", Stop), ("other", Crash), ("other", Start)]:
+        assert sum(race in races for races in found) >= 36, race
+
+
+@pytest.mark.extended
+def test_rolling_restarts_have_different_speeds():
+    def pace_of(schedule):
+        """Return the longest delay between a start and the next stop, if the hosts restart in turn."""
+        changes = effective_restarts(schedule)[: 2 * len(HOSTS)]
+        exits, starts = changes[::2], changes[1::2]
+        order = [step.host for _, step in exits]
+        if set(order) == set(HOSTS) and [step for _, step in starts] == list(map(Start, order)):
+            return max(
+                stopped - started for (started, _), (stopped, _) in zip(starts, exits[1:], strict=False)
+            )
+        return None
+
+    paces = [pace for number in range(3) for pace in map(pace_of, search(number, faults=(Stop,))) if pace]
+    assert min(paces) < 0.5
+    assert max(paces) > 5
+
+
 @pytest.mark.parametrize(
     "options",
     [{"most": 0}, {"most": 1}, {"most": 2}, {"faults": (Stop, Pause)}, {"spare": HOSTS[:2], "most": 3}],
@@ -108,26 +158,27 @@ def test_each_alternative_of_also_weighs_as_much_as_a_fault():
     assert share_of_custom_steps(st.one_of([st.just(Stop(str(number))) for number in range(9)])) > 0.7
 
 
+def test_patterns_leave_room_for_custom_steps():
+    played = search(0, faults=(Stop,), also=st.just(Pause("custom")), most=4)
+    assert sum(Pause("custom") in schedule.steps for schedule in played) > 0.4 * len(played)
+
+
 def test_also_may_refer_to_a_later_definition():
-    strategy = schedules(HOSTS, faults=(), also=st.deferred(lambda: later))
+    strategy = schedules(HOSTS, faults=(), also=st.deferred(lambda: later), most=1)
     later = st.just(Stop("alpha"))
     assert Stop("alpha") in find(strategy, lambda schedule: bool(schedule.steps[1:])).steps
 
 
 def test_strategy_ignores_later_changes_to_its_lists():
     hosts, faults = list(HOSTS), [Crash]
-    strategy = schedules(hosts, faults=faults, also=st.just(Stop("alpha")))
+    strategy = schedules(hosts, faults=faults, also=st.just(Stop("alpha")), most=1)
     hosts.append("late")
     faults.clear()
     found = find(strategy, lambda schedule: any(isinstance(step, Crash) for step in schedule.steps))
     assert found.hosts == tuple(HOSTS)
 
 
-def test_failure_that_needs_no_fault_shrinks_to_no_step():
-    found = find(schedules(HOSTS), lambda schedule: schedule.seed > 100, random=random.Random(0))
-    assert (found.steps, found.seed) == ((), 101)
-
-
+@pytest.mark.long
 def test_pattern_shrinks_to_the_step_that_matters():
     def crashes_silently(schedule):
         is_first = not seen

@@ -1,0 +1,184 @@
+"""The simplifications that are tried on a failing schedule, in order. `shrinking.py` has hypothesis try them.
+
+Steps are removed first, in halves, then quarters and so on. A removal leaves the other steps at their times,
+because a failure often depends on the phase of the program's timers. The waits are shortened afterwards.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+
+from gossipgroups.testing.patterns import WAIT_DIGITS, Actions
+from gossipgroups.testing.schedule import Schedule
+from gossipgroups.testing.steps import (
+    BadLines,
+    Busy,
+    Crash,
+    Cut,
+    Partition,
+    Pause,
+    Resume,
+    Start,
+    Step,
+    Stop,
+    Wait,
+)
+
+ROUND_WAITS = (20.0, 5.0, 1.0)
+"""The seconds to which a wait that cannot be removed is cut in turn, while the schedule still fails."""
+ROUND_DIGITS = (0, 1, 2)
+"""The numbers of decimal places to which a wait is truncated otherwise."""
+LOST_MACHINES = 2
+"""The number of hosts whose lost machine is tried as the only step. It does what a long outage does, without
+a wait. The second host is for programs in which the first has a role of its own."""
+
+
+@dataclass(frozen=True, eq=False)
+class Custom(Step):
+    """Wraps a step from the user's strategy, which may be removed, but neither compared nor changed."""
+
+    step: Step
+
+
+@dataclass(frozen=True, slots=True)
+class Draft:
+    """A schedule whose steps keep their positions, so that an edit can refer to one."""
+
+    steps: tuple[Step | None, ...]
+    """A removed step is `None`."""
+    waits: tuple[float, ...]
+    """The seconds before each step, and after the last. They are 0 before a removed step."""
+    seed: int
+
+    @classmethod
+    def from_actions(cls, actions: Actions, seed: int) -> Draft:
+        """Return the draft of a schedule that no edit has changed."""
+        steps: list[Step] = []
+        waits = [0.0]
+        for action in actions:
+            if isinstance(action, Step):
+                steps.append(action)
+                waits.append(0.0)
+            else:
+                waits[-1] = round(waits[-1] + action, WAIT_DIGITS)
+        return cls(tuple(steps), tuple(waits), seed)
+
+    def to_schedule(self, hosts: tuple[str, ...]) -> Schedule:
+        """Return the schedule, in which a wait of 0 is no step."""
+        steps: list[Step] = []
+        for seconds, step in zip(self.waits, (*self.steps, None), strict=True):
+            if seconds:
+                steps.append(Wait(seconds))
+            if step is not None:
+                steps.append(step.step if isinstance(step, Custom) else step)
+        return Schedule(hosts, tuple(steps), self.seed)
+
+
+Edit = Callable[[Draft], Draft]
+"""Returns a simpler draft, or an equal one if it does not apply."""
+
+
+def edits_of(draft: Draft, faults: Collection[type[Step]], targets: Sequence[str]) -> Iterator[Edit]:
+    """Yield the edits of a new draft, which keep to these types of fault and to the hosts that may fail."""
+    targets = list(dict.fromkeys(targets))
+    for block in _blocks(len(draft.steps)):
+        yield partial(_remove_steps, block)
+    yield partial(replace, seed=0)
+    for position in range(len(draft.waits)):
+        yield partial(_change_wait, position, lambda seconds: 0.0)
+        for _ in ROUND_WAITS:
+            yield partial(_change_wait, position, _next_round_wait)
+        for digits in ROUND_DIGITS:
+            yield partial(_change_wait, position, partial(_truncate, digits))
+    for position, step in enumerate(draft.steps):
+        if (milder := _milder_form(step)) is not None:
+            yield partial(_replace_step, position, milder)
+    yield partial(_use_first_hosts, targets)
+    for host in targets[:LOST_MACHINES] if Crash in faults else ():
+        yield partial(_reduce_to, Crash(host, silent=True))
+
+
+def _blocks(count: int) -> list[range]:
+    """Return the halves of these positions, then the quarters and so on, down to single ones."""
+    blocks = [range(count)]
+    for block in blocks:
+        if len(block) > 1:
+            middle = (len(block) + 1) // 2
+            blocks += [block[middle:], block[:middle]]
+    # Without any step, a schedule is hardly ever worth a play: the search has begun with such a one.
+    return blocks[1:] or blocks
+
+
+def _remove_steps(block: range, draft: Draft) -> Draft:
+    if all(draft.steps[position] is None for position in block):
+        return draft
+    steps, waits = list(draft.steps), list(draft.waits)
+    for position in block:
+        steps[position] = None
+    for position, step in enumerate(steps):
+        if step is None:
+            waits[position + 1] = round(waits[position] + waits[position + 1], WAIT_DIGITS)
+            waits[position] = 0.0
+    return Draft(tuple(steps), tuple(waits), draft.seed)
+
+
+def _change_wait(position: int, change: Callable[[float], float], draft: Draft) -> Draft:
+    if not draft.waits[position]:
+        return draft
+    waits = list(draft.waits)
+    waits[position] = change(waits[position])
+    return Draft(draft.steps, tuple(waits), draft.seed)
+
+
+def _next_round_wait(seconds: float) -> float:
+    return next((shorter for shorter in ROUND_WAITS if shorter < seconds), seconds)
+
+
+def _truncate(digits: int, seconds: float) -> float:
+    whole, _, fraction = f"{seconds:.{WAIT_DIGITS}f}".partition(".")
+    return float(f"{whole}.{fraction[:digits]}")
+
+
+def _milder_form(step: Step | None) -> Step | None:
+    if isinstance(step, Crash) and step.silent:
+        return Crash(step.host)
+    if isinstance(step, BadLines) and step.loss and step.latency:
+        return BadLines(latency=step.latency)
+    return None
+
+
+def _replace_step(position: int, step: Step, draft: Draft) -> Draft:
+    if draft.steps[position] is None:
+        return draft
+    steps = list(draft.steps)
+    steps[position] = step
+    return Draft(tuple(steps), draft.waits, draft.seed)
+
+
+def _reduce_to(step: Step, draft: Draft) -> Draft:
+    length = sum(each is not None for each in draft.steps) + sum(map(bool, draft.waits))
+    return Draft((step,), (0.0, 0.0), 0) if length > 1 else draft
+
+
+def _use_first_hosts(targets: Sequence[str], draft: Draft) -> Draft:
+    """Rename the hosts in their order of appearance. If that passes, the reader knows that they matter."""
+    names: dict[str, str] = {}
+
+    def rename(host: str) -> str:
+        if host in targets and host not in names:
+            names[host] = targets[len(names)]
+        return names.get(host, host)
+
+    def rename_in(step: Step | None) -> Step | None:
+        match step:
+            case Crash(host) | Stop(host) | Start(host) | Pause(host) | Busy(host) | Resume(host):
+                return replace(step, host=rename(host))
+            case Cut(source, target):
+                return Cut(rename(source), rename(target))
+            case Partition(hosts):
+                return Partition(rename(host) for host in targets if host in hosts)
+        return step
+
+    return replace(draft, steps=tuple(map(rename_in, draft.steps)))

@@ -1,0 +1,133 @@
+"""Everyday combinations of faults, which independent draws would rarely produce, and the delays of steps."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Sequence
+from functools import partial
+from random import Random
+
+from gossipgroups.testing.steps import BadLines, Busy, Crash, Partition, Pause, Start, Step, Stop
+
+Range = tuple[float, float]
+"""A start and a width, in seconds."""
+Actions = list[Step | float]
+"""Steps, and the seconds between them."""
+Pattern = Callable[[Random, int], Actions]
+"""Draws related faults, with their delays and recoveries. The number is the limit on faults."""
+
+WAITS = ((0, 0), (1, 1), (0.1, 1), (5, 1), (20, 1), (0, 0.1), (10, 1), (0, 10))
+"""Ranges of the delay after a step. They fall within a handover, a probe period and a suspicion timeout, and
+past removal."""
+START_WAITS = ((0, 0.5), (0, 1), (0, 1.5), (0, 3))
+"""Ranges of the delay after a `Start`, so that the next step meets a program that is still starting."""
+ROLLOUT_WAITS = ((0, 0.5), (0, 1), (0, 3), (5, 5))
+"""Ranges of the delay between one host's start and the next one's exit. A rollout keeps to one of them."""
+RESTART_WAITS = ((0, 0), (0, 1))
+"""Ranges of the time in which a supervisor restarts a program."""
+DRAIN_WAITS = ((0, 1), (0, 0.1))
+"""Ranges of the time for which a host drains before its machine is lost."""
+HANG_WAITS = ((5, 1), (1, 10))
+"""Ranges of the time for which a program hangs before its machine reboots."""
+SILENCE_WAITS = ((10, 20),)
+"""Ranges of the time for which a host is silent, so that buffers fill and timeouts expire."""
+WAIT_DIGITS = 4
+"""The decimal places of a delay."""
+
+FEWEST_FAULTS = 2
+"""The limit on faults that every pattern can keep to."""
+MOST_INTERRUPTIONS = 8
+LASTING_INTERRUPTIONS = (0, 1, 1, 2, 2)
+"""How many of the hosts that exit during the last start stay down."""
+PLAIN_WEIGHT = 6
+"""The weight of the schedules that begin without a pattern."""
+
+
+def draw_wait(rng: Random, ranges: Sequence[Range]) -> float:
+    """Draw one of the ranges, and one of a thousand positions in it."""
+    start, width = rng.choice(ranges)
+    return round(start + width * rng.randrange(1000) / 1000, WAIT_DIGITS)
+
+
+class Patterns:
+    """The patterns that use only these types of fault, on these hosts."""
+
+    def __init__(self, faults: Collection[type[Step]], targets: Sequence[str]) -> None:
+        self._targets = list(dict.fromkeys(targets))
+        self._exits: list[Callable[[str], Step]] = []
+        self._silences: list[Callable[[str], Step]] = []
+        if Crash in faults:
+            self._exits += [Crash, partial(Crash, silent=True)]
+            self._silences.append(partial(Crash, silent=True))
+        if Stop in faults:
+            self._exits += [Stop, Stop]  # as frequent as both kinds of crash
+        if Partition in faults:
+            self._silences.append(lambda host: Partition({host}))
+        if Pause in faults:
+            self._silences.append(Pause)
+
+        self._weights: dict[Pattern | None, int] = {None: PLAIN_WEIGHT}
+        if self._exits:
+            self._weights[self._interrupt_starts] = 6
+        if self._exits and len(self._targets) > 1:
+            self._weights[self._restart_in_turn] = 2
+            self._weights[self._restart_together] = 1
+        if self._silences:
+            self._weights[self._fall_silent] = 2
+        if Crash in faults and Stop in faults:
+            self._weights[self._lose_while_draining] = 1
+        if self._exits and BadLines in faults:
+            self._weights[self._exit_during_transfers] = 2
+        if Crash in faults and Busy in faults:
+            self._weights[self._hang_and_reboot] = 3
+
+    def draw(self, rng: Random, most: int) -> Actions:
+        """Return the beginning of a schedule, which may be empty, with at most `most` faults."""
+        [pattern] = rng.choices(list(self._weights), list(self._weights.values()))
+        return [] if pattern is None or most < FEWEST_FAULTS else pattern(rng, most)
+
+    def _restart_in_turn(self, rng: Random, most: int) -> Actions:
+        end, pace = rng.choice(self._exits), rng.choice(ROLLOUT_WAITS)
+        first, *others = rng.sample(self._targets, min(len(self._targets), most))
+        actions = _restart(rng, end, first)
+        for host in others:
+            actions += [draw_wait(rng, [pace]), *_restart(rng, end, host)]
+        return actions
+
+    def _interrupt_starts(self, rng: Random, most: int) -> Actions:
+        """Each exit falls within the previous start, of the same host or of another.
+
+        A restart would hide that the starting program has missed an exit, so the last hosts stay down.
+        """
+        count = min(rng.randint(FEWEST_FAULTS, MOST_INTERRUPTIONS), most)
+        lasting = min(rng.choice(LASTING_INTERRUPTIONS), count - 1, len(self._targets) - 1)
+        first, *others = restarted = rng.choices(self._targets, k=count - lasting)
+        actions = _restart(rng, rng.choice(self._exits), first)
+        for host in others:
+            actions += [draw_wait(rng, START_WAITS), *_restart(rng, rng.choice(self._exits), host)]
+        for host in rng.sample([host for host in self._targets if host != restarted[-1]], lasting):
+            actions += [draw_wait(rng, START_WAITS), rng.choice(self._exits)(host)]
+        return actions
+
+    def _restart_together(self, rng: Random, most: int) -> Actions:
+        (first, second), end = rng.sample(self._targets, 2), rng.choice(self._exits)
+        return [end(first), end(second), draw_wait(rng, WAITS), Start(first), Start(second)]
+
+    def _fall_silent(self, rng: Random, most: int) -> Actions:
+        return [rng.choice(self._silences)(rng.choice(self._targets)), draw_wait(rng, SILENCE_WAITS)]
+
+    def _lose_while_draining(self, rng: Random, most: int) -> Actions:
+        host = rng.choice(self._targets)
+        return [Stop(host), draw_wait(rng, DRAIN_WAITS), Crash(host, silent=True)]
+
+    def _exit_during_transfers(self, rng: Random, most: int) -> Actions:
+        # On slow links, requests are often under way, especially those of a program that has just started.
+        return [BadLines(latency=0.3), draw_wait(rng, WAITS), *self._interrupt_starts(rng, most - 1)]
+
+    def _hang_and_reboot(self, rng: Random, most: int) -> Actions:
+        # The hung program's kernel accepts requests, which then get neither a reply nor a reset.
+        host = rng.choice(self._targets)
+        return [Busy(host), draw_wait(rng, HANG_WAITS), Crash(host, silent=True), Start(host)]
+
+
+def _restart(rng: Random, end: Callable[[str], Step], host: str) -> Actions:
+    return [end(host), draw_wait(rng, RESTART_WAITS), Start(host)]

@@ -1,0 +1,88 @@
+"""Records a schedule as choices of hypothesis, in such a way that shrinking it takes few plays.
+
+Hypothesis shrinks the choices rather than the steps. It lowers, deletes and combines them in dozens of ways
+each, and every result that is a valid schedule costs a play. Here the only valid changes are those of
+`edits.py`. All others are rejected while they are drawn, which takes milliseconds. The choices are:
+
+| choice | in a new example | once the mode is 0 |
+|---|---|---|
+| the mode | any but 0 | 0 |
+| the source, from which an RNG draws the schedule | any | any, but the next choice pins it |
+| the schedule's seed, which follows from the source | the only value in its range | rejected unless it fits |
+| a flag for each edit | pending, the only value in its range | pending or applied |
+
+A new example therefore has no edits. Lowering its mode changes no step, and so still fails, but widens the
+ranges of the flags. Hypothesis begins to shrink by setting each small integer to 0, from left to right, which
+tries the edits in their order. Any other order, as in older versions, only takes more plays. The number of
+flags is fixed, so that deleting a choice leaves too few.
+
+The choices come from `st.randoms`, which shrinks like any strategy but has no parts. Hypothesis follows an
+example that has parts with several near copies, so that a search would try few different schedules.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Sequence
+from random import Random
+
+from hypothesis import reject
+from hypothesis import strategies as st
+
+from gossipgroups.testing.edits import Draft, edits_of
+from gossipgroups.testing.patterns import Actions
+from gossipgroups.testing.schedule import Schedule
+from gossipgroups.testing.steps import Step
+
+LARGEST_MODE = 10
+"""The largest integer that hypothesis sets to 0 first. A new example with the mode 0 is rejected."""
+FIRST_SOURCE, SOURCES = 3**26, 2**24
+"""Hypothesis draws uniformly from this range, which is narrow, and far from 0 and from common constants."""
+LARGEST_SEED = 2**16
+APPLIED, PENDING = 0, 2
+"""The values of a flag. 1 is invalid, because hypothesis also changes pairs of integers by 1."""
+
+_CHOICES = st.randoms(use_true_random=False)
+
+
+@st.composite
+def shrinkable_schedules(
+    draw: st.DrawFn,
+    hosts: tuple[str, ...],
+    faults: Collection[type[Step]],
+    targets: Sequence[str],
+    draw_actions: Callable[[st.DrawFn, Random], Actions],
+) -> Schedule:
+    """Draw the schedules of `draw_actions`, whose `faults` hit the `targets`. The simplest has no step."""
+    choices = draw(_CHOICES)
+    is_editable = choices.randint(0, LARGEST_MODE) == 0
+    source = choices.randint(FIRST_SOURCE, FIRST_SOURCE + SOURCES - 1)
+    if source == FIRST_SOURCE:
+        if not is_editable:
+            reject()  # or the early examples, which hypothesis keeps simple, would all be empty
+        return Schedule(hosts)
+    rng = Random(source)
+    seed = rng.randint(0, LARGEST_SEED)
+    if not is_editable:
+        _record(choices, seed)
+    elif choices.randint(0, LARGEST_SEED) != seed:
+        reject()
+
+    draft = Draft.from_actions(draw_actions(draw, rng), seed)
+    offered = {draft}
+    for edit in edits_of(draft, faults, targets):
+        candidate = edit(draft) if is_editable else draft
+        if candidate is draft or candidate in offered:
+            _record(choices, PENDING)
+            continue
+        offered.add(candidate)
+        flag = choices.randint(APPLIED, PENDING)
+        if flag == APPLIED:
+            draft = candidate
+        elif flag != PENDING:
+            reject()
+    return draft.to_schedule(hosts)
+
+
+def _record(choices: Random, value: int) -> None:
+    """Add a choice that hypothesis cannot change."""
+    choices.randint(value, value)
