@@ -354,3 +354,87 @@ def missing_fence(schedule, buggy):
         return 0 < len(invoices) == len(set(invoices))
 
     _play_single_job(schedule, issue, numbers_are_unique)
+
+
+def late_watch(schedule, buggy):
+    """An asyncio proxy lists its peers. The bug watches for leaves only after it has loaded its settings."""
+    peers = {}
+
+    async def proxy(host):
+        peers[host] = known = set()
+
+        def watch_leaves():
+            coordinator.watch_leave_group(GROUP, lambda event: known.discard(event.member_id))
+
+        coordinator = get_coordinator(URL, host)
+        coordinator.watch_join_group(GROUP, lambda event: known.add(event.member_id))
+        if not buggy:
+            watch_leaves()
+        async with coordinator:
+            await coordinator.join_group(GROUP, create=True)
+            await asyncio.sleep(0.3)  # the settings
+            if buggy:
+                watch_leaves()
+            await asyncio.Event().wait()
+
+    def peers_are_current(up):
+        return all(peers[host] == up for host in up)
+
+    schedule.play(proxy, backend="asyncio", after_calm=peers_are_current, within=RECOVERY_TIME)
+
+
+def unguarded_warm_up(schedule, buggy):
+    """A trio worker takes a licence during its start. The bug keeps it if the warm-up is interrupted."""
+    licences, leaked = set(), []
+
+    async def work(licence):
+        await trio.sleep(0.6)  # loading a model
+        licences.add(licence)
+        if buggy:
+            await trio.sleep(0.3)  # the warm-up
+        try:
+            await trio.sleep_forever()
+        finally:
+            licences.remove(licence)
+
+    async def worker(host):
+        licence = object()
+        try:
+            async with open_coordinator(host, bind="0.0.0.0:7946", seeds=HOSTS) as coordinator:
+                await coordinator.join_group(GROUP, create=True)
+                await work(licence)
+        finally:
+            with trio.CancelScope(shield=True):
+                await trio.sleep(0.01)  # a crash ends here, and may leak
+            if licence in licences:
+                leaked.append(host)
+
+    def no_licence_is_leaked(up):
+        return not leaked
+
+    schedule.play(worker, after_calm=no_licence_is_leaked, within=5)
+
+
+def vanished_donor(schedule, buggy):
+    """A threaded replica copies its data from a peer at its start. The bug gives up if that peer leaves."""
+
+    def replica(host):
+        def copy():
+            while peers := sorted(coordinator.get_members(GROUP).get() - {host}):
+                donor = peers[0]
+                time.sleep(0.4)  # the transfer
+                if donor in coordinator.get_members(GROUP).get():
+                    return
+                if buggy:
+                    raise ConnectionResetError(f"{donor} left during the transfer")
+
+        with get_coordinator(URL, host) as coordinator:
+            coordinator.join_group(GROUP, create=True).get()
+            copier = threading.Thread(target=copy, name="copier")
+            copier.start()
+            try:
+                threading.Event().wait()
+            finally:
+                copier.join()
+
+    schedule.play(replica, backend="threads", within=2)

@@ -1,4 +1,4 @@
-"""The search finds eleven planted application bugs, and the correct applications survive it.
+"""The search finds fourteen planted application bugs, and the correct applications survive it.
 
 The test replays one short schedule for each bug. To run the searches themselves:
 
@@ -32,6 +32,9 @@ STRATEGIES = {
     "callback_race": schedules(HOSTS),
     "lost_update": schedules(HOSTS),
     "missing_fence": schedules(HOSTS),
+    "late_watch": schedules(HOSTS),
+    "unguarded_warm_up": schedules(HOSTS),
+    "vanished_donor": schedules(HOSTS),
 }
 PAUSES_IN_A_WRITE = [step for host in "bbb" for step in (Pause(host), Wait(0.3), Resume(host), Wait(0.04))]
 """A resumed owner begins a write at once or after its sleep, so that a later pause interrupts one."""
@@ -79,6 +82,9 @@ def search_correct(name, data):
         ("unjoined_thread", [Stop("a"), Wait(3.0), Start("a")], "reader threads of shard"),
         ("daemon_writer", [Wait(0.5), Stop("a")], "had not stored"),
         ("callback_race", [Stop("c")], "'c'"),
+        ("late_watch", [Crash("a"), Start("a"), Wait(0.2), Stop("b")], "peers_are_current"),
+        ("unguarded_warm_up", [Crash("a"), Start("a"), Wait(0.8), Stop("a")], "no_licence_is_leaked"),
+        ("vanished_donor", [Crash("a"), Start("a"), Wait(0.2), Crash("b")], "b left during the transfer"),
     ],
 )
 def test_schedule_breaks_only_the_buggy_application(name, steps, message):
@@ -86,5 +92,5 @@ def test_schedule_breaks_only_the_buggy_application(name, steps, message):
     hosts = VOTERS if name == "split_brain" else HOSTS
     play(Schedule(hosts), buggy=True)  # the bug needs a fault
     play(Schedule(hosts, tuple(steps)), buggy=False)
-    with pytest.raises((AssertionError, KeyError, MemberNotJoined), match=message):
+    with pytest.raises((AssertionError, ConnectionResetError, KeyError, MemberNotJoined), match=message):
         play(Schedule(hosts, tuple(steps)), buggy=True)
