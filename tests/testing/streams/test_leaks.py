@@ -2,14 +2,14 @@
 
 import asyncio
 import gc
-import sys
 import weakref
 
 import pytest
 
 from gossipgroups.testing import Crash, Schedule, Wait
 
-HAS_INCREMENTAL_COLLECTOR = (3, 14) <= sys.version_info < (3, 14, 5)
+HAS_INCREMENTAL_COLLECTOR = gc.get_threshold()[2] == 0
+"""As in Python 3.14.0, which has only two generations."""
 THRESHOLDS = (700, 10, 10)
 """The smallest defaults of any Python."""
 
