@@ -13,8 +13,8 @@ each, and every result that is a valid schedule costs a play. Here the only vali
 
 A new example therefore has no edits. Lowering its mode changes no step, and so still fails, but widens the
 ranges of the flags. Hypothesis begins to shrink by setting each small integer to 0, from left to right, which
-tries the edits in their order. Any other order, as in older versions, only takes more plays. The number of
-flags is fixed, so that deleting a choice leaves too few.
+tries the edits in their order. Any other order only takes more plays. The number of flags is fixed, so that
+deleting a choice leaves too few.
 
 The choices come from `st.randoms`, which shrinks like any strategy but has no parts. Hypothesis follows an
 example that has parts with several near copies, so that a search would try few different schedules.
@@ -25,7 +25,8 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Sequence
 from random import Random
 
-from hypothesis import reject
+import hypothesis
+from hypothesis import note, reject
 from hypothesis import strategies as st
 
 from gossipgroups.testing.edits import Draft, edits_of
@@ -33,6 +34,8 @@ from gossipgroups.testing.patterns import Actions
 from gossipgroups.testing.schedule import Schedule
 from gossipgroups.testing.steps import Step
 
+OLDEST_HYPOTHESIS = (6, 125)
+"""In 6.115, an example with wider ranges counts as larger, so the mode never shrinks."""
 LARGEST_MODE = 10
 """The largest integer that hypothesis sets to 0 first. A new example with the mode 0 is rejected."""
 FIRST_SOURCE, SOURCES = 3**26, 2**24
@@ -53,6 +56,8 @@ def shrinkable_schedules(
     draw_actions: Callable[[st.DrawFn, Random], Actions],
 ) -> Schedule:
     """Draw the schedules of `draw_actions`, whose `faults` hit the `targets`. The simplest has no step."""
+    if hypothesis.__version_info__ < OLDEST_HYPOTHESIS:
+        note(f"hypothesis {hypothesis.__version__} may be unable to shrink a schedule; upgrade it")
     choices = draw(_CHOICES)
     is_editable = choices.randint(0, LARGEST_MODE) == 0
     source = choices.randint(FIRST_SOURCE, FIRST_SOURCE + SOURCES - 1)

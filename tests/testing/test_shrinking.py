@@ -134,6 +134,18 @@ def test_next_run_repeats_the_shrunk_failure_from_the_database():
     assert shrink(strategy, has(Pause), database=database)[0] == smallest
 
 
+def test_failure_advises_an_upgrade_of_an_old_hypothesis(monkeypatch):
+    monkeypatch.setattr("hypothesis.__version_info__", (6, 115, 0))
+
+    @given(schedules(HOSTS))
+    def check(schedule):
+        assert schedule.steps
+
+    with pytest.raises(AssertionError) as failure:
+        check()
+    assert "unable to shrink a schedule; upgrade it" in "\n".join(failure.value.__notes__)
+
+
 def test_removing_steps_leaves_the_others_at_their_times():
     actions = [0.5, Stop("beta"), 1.25, Start("beta"), Pause("alpha"), 0.0001, Crash("gamma"), 20.0]
     draft = Draft.from_actions(actions, seed=1)
