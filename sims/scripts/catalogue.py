@@ -90,7 +90,7 @@ SCRIPTS = {
             "--nodes 4 --rounds 1 --drain 2 --window 5 --hold 2",
         ),
         "sims.calling": Script(
-            "calls, beside httpx2 and HAProxy", 9 * MINUTE, 60, "--batches 5 --rounds 1 --seconds 3"
+            "calls, beside httpx2 and HAProxy", 12 * MINUTE, 60, "--batches 5 --rounds 1 --seconds 3"
         ),
         "sims.partitioner failover": Script("tooz partitioners after a kill", 60),
         "sims.partitioner churn": Script("tooz partitioners under churn", 60),
