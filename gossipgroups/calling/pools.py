@@ -20,8 +20,10 @@ POOL_COUNT = 8
 """A pool checks all of its connections for each request, so the members are divided among several."""
 IDLE_CONNECTIONS = 20
 """The limit of each pool, as in httpx."""
-TCP_KEEPALIVE = {"TCP_KEEPIDLE": 30, "TCP_KEEPINTVL": 10, "TCP_KEEPCNT": 3}
-"""Ends a wait on a dead connection within a minute, even if no node is declared dead, as after its leave."""
+TCP_KEEPALIVE = {"TCP_KEEPIDLE": 30, "TCP_KEEPINTVL": 3, "TCP_KEEPCNT": 10}
+"""Ends a wait on a dead connection within a minute, even if no node is declared dead, as after its leave.
+With only a few probes, a series of short outages could swallow them all.
+"""
 
 
 def check_installed(user: str) -> None:

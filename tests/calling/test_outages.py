@@ -108,6 +108,21 @@ async def test_open_call_survives_an_outage(world, call, kind, host):
     }
 
 
+@simulated
+async def test_idle_call_survives_outages_that_recur_every_ten_seconds(world):
+    """TCP keepalive must not send all its probes into them."""
+
+    async def program(coordinator):
+        async with client_of(httpx2, coordinator) as client:
+            return (await client.post("/reply/70")).text
+
+    world.serve("a")
+    for begin in range(28, 60, 10):
+        world.later(begin, world.network.partition, {"a"})
+        world.later(begin + 4, world.network.heal)
+    assert await world.call(program) == "a"
+
+
 @every_call
 @simulated
 async def test_call_to_a_lost_machine_ends_after_the_wait(world, call):
