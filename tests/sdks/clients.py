@@ -233,6 +233,13 @@ async def report_views(coordinator, group, journal):
         journal.write_view(group, view)
 
 
+async def report_deaths(coordinator, journal):
+    async with coordinator.events() as events:
+        async for event in events:
+            if isinstance(event, gossipgroups.NodeFailed):
+                journal.write("death")
+
+
 async def call_forever(url, journal):
     """Run all clients. This node is the seed."""
     journal.write("clients", names=list(CLIENTS))
@@ -242,6 +249,7 @@ async def call_forever(url, journal):
         AsyncExitStack() as clients,
         asyncio.TaskGroup() as tasks,
     ):
+        tasks.create_task(report_deaths(coordinator, journal))
         for group in GROUPS:
             tasks.create_task(report_views(coordinator, group, journal))
         async with asyncio.timeout(PATIENCE):

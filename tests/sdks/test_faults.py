@@ -13,6 +13,7 @@ import pytest
 RESTARTS = int(os.environ.get("GOSSIPGROUPS_RESTARTS", "1"))
 OUTAGES = int(os.environ.get("GOSSIPGROUPS_OUTAGES", "1"))
 OUTAGE_SECONDS = 5
+MAX_EXTRA_FAULTS = 10
 SECONDS_AFTER_LEAVE = 1.5
 """Held calls outlast the second for which a member that has left still accepts calls."""
 WITHOUT_REPEATS = ("http2_stream", "http2_stream_in_threads", "grpc_stream", "websocket")
@@ -61,21 +62,24 @@ def test_rolling_restart_loses_no_call_and_no_stream(fleet):
 
 
 def test_outages_and_pauses_lose_no_call_and_no_stream(fleet):
-    victims = fleet.members_on(fleet.far)
-    fleet.hold(victims[0])
-    evictions = 0
-    for is_frozen in [False, True] * OUTAGES:
+    victim, spare = fleet.members_on(fleet.far)
+    fleet.terminate(spare)  # with half of the nodes silent, the others would hesitate to declare them dead
+    fleet.wait_for_exit(spare)
+    fleet.hold(victim)
+    faults = evictions = 0
+    # On a busy machine, a node may stay a suspect throughout, and such a fault tests nothing.
+    while faults < 2 * OUTAGES or not evictions:
+        assert faults < 2 * OUTAGES + MAX_EXTRA_FAULTS, "no fault made the caller declare a node dead"
         since = fleet.journal.mark()
-        with fleet.cut_off(fleet.far, is_frozen=is_frozen):
+        with fleet.cut_off(fleet.far, is_frozen=faults % 2 == 1):
             time.sleep(OUTAGE_SECONDS)
-        for victim in victims:
-            fleet.wait_until_serving(victim)
-        views = [view for view in fleet.journal.read("view") if view["index"] > since]
-        evictions += any(victims[0] not in view["members"] for view in views)
-    fleet.release(victims[0])
-    print(f"{evictions} of {2 * OUTAGES} faults evicted the member")
+        fleet.wait_until_serving(victim)
+        faults += 1
+        if any(death["index"] > since for death in fleet.journal.read("death")):
+            evictions += 1
+    fleet.release(victim)
+    print(f"{evictions} of {faults} faults made the caller declare a node dead")
     assert failures_among(fleet.calls()) == []
-    assert evictions > 0, "the faults were too short to test anything"
 
 
 def test_kill_fails_only_the_calls_that_were_open_on_the_member(fleet):
