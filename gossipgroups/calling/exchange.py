@@ -4,16 +4,15 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable
-from functools import lru_cache
 from typing import Any, TypeGuard
 
 from gossipgroups.calling.causes import arose_in, shows_failed_connect
 from gossipgroups.calling.destination import Destination, Route
 from gossipgroups.calling.health import Failure, describe_error, failure_of_status
+from gossipgroups.calling.httpx_internals import url_at
 from gossipgroups.calling.router import Call
 from gossipgroups.calling.sessions import SESSION_HEADER, find_session, prefix_of, remove_prefix
 from gossipgroups.errors import CoordinatorClosed
-from gossipgroups.protocol.ids import Address
 from gossipgroups.reactor.futures import Future
 
 FIRST_CONNECT_TIMEOUT = 2.0
@@ -25,12 +24,6 @@ ATTEMPTS = 3
 MAX_TIMER_LAG = 0.05
 """Seconds. If a connect timeout comes later than this, the caller's own event loop was blocked."""
 SWITCHING_PROTOCOLS = 101
-
-
-@lru_cache(maxsize=1024)
-def _url_at(http: Any, scheme: str, address: Address, target: bytes) -> Any:
-    """Return a member's URL. Parsing it again for each request would be a third of the transport's cost."""
-    return http.URL(f"{scheme}://{address}{target.decode('ascii')}")
 
 
 class Exchange:
@@ -95,7 +88,7 @@ class Exchange:
         original, address = self._request, self.call.member.address
         request = self.http.Request(
             original.method,
-            _url_at(self.http, original.url.scheme, address, original.url.raw_path),
+            url_at(self.http, original.url, address),
             headers=original.headers,
             stream=original.stream,
             extensions={
