@@ -43,7 +43,7 @@ The faults are skipped without HAProxy or network namespaces, which require root
     default=(4, 300),
     help="Group size, for the cost.",
 )
-@click.option("--batches", type=click.IntRange(2), default=20, help="Pairs of batches per case.")
+@click.option("--batches", type=click.IntRange(2), default=50, help="Pairs of batches per case.")
 @click.option("--batch-size", type=click.IntRange(1), default=50, help="Requests per batch.")
 @click.option(
     "--fault",
