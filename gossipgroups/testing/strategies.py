@@ -135,7 +135,7 @@ _Kind = Callable[[st.DrawFn, Random], Step]
 def _draw_actions(
     kinds: list[_Kind], patterns: Patterns, most: int, has_custom_steps: bool, draw: st.DrawFn, rng: Random
 ) -> Actions:
-    most = min(most, drawing.most)
+    most = int(min(most, drawing.most))  # a program may pass len(hosts) / 2
     if most < 1 or _rarely(rng, EMPTY_ODDS):
         return []
     actions: Actions = [draw_wait(rng, FIRST_WAITS)]

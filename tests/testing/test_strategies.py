@@ -191,3 +191,15 @@ def test_pattern_shrinks_to_the_step_that_matters():
     many = settings(max_examples=1000, database=None)
     found = find(schedules(HOSTS), crashes_silently, settings=many, random=random.Random(0))
     assert found.steps == (Crash("alpha", silent=True),)
+
+
+def test_most_may_be_a_float():
+    played = []
+
+    @settings(PATIENT, database=None, max_examples=30)
+    @given(schedules(HOSTS, faults=(Crash, Stop), most=10 / 2))
+    def collect(schedule):
+        played.append(sum(isinstance(step, Crash | Stop) for step in schedule.steps))
+
+    collect()
+    assert 0 < max(played) <= 5
