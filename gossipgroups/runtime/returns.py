@@ -38,8 +38,6 @@ class Returns:
                 self._deadlines[node_id] = self._start_of_wait(node_id, now) + self._timeout
             self._suspected_at = {node_id: self._suspected_at.get(node_id, now) for node_id in live.suspects}
             self._drop_settled(node)
-        elif not self._deadlines:
-            return
         self._deadlines = {
             node_id: deadline
             for node_id, deadline in self._deadlines.items()
