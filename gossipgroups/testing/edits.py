@@ -158,7 +158,9 @@ def _replace_step(position: int, step: Step, draft: Draft) -> Draft:
 
 
 def _reduce_to(step: Step, draft: Draft) -> Draft:
-    length = sum(each is not None for each in draft.steps) + sum(map(bool, draft.waits))
+    steps = [kept for kept in draft.steps if kept is not None]
+    waits = [seconds for seconds in draft.waits if seconds]
+    length = len(steps) + len(waits)
     return Draft((step,), (0.0, 0.0), 0) if length > 1 else draft
 
 
