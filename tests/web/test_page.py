@@ -157,8 +157,10 @@ def test_page_shows_this_process_s_calls_and_admits_that_it_has_none(browser, mo
         wait_for_text(browser, "groups", "No groups.")
         assert not browser.find_element("id", "calls-section").is_displayed()
         join(one, ["alpha", HTML])
-        wait_for_text(browser, "calls", "cannot tell whether calls succeed")
-        assert browser.find_element("id", "calls-section").is_displayed()
+        # The hidden section already has its text, so that does not show that the page has seen the join.
+        section = browser.find_element("id", "calls-section")
+        WebDriverWait(browser, WAIT, 0.02).until(lambda _: section.is_displayed())
+        assert "cannot tell whether calls succeed" in section.text
         with client_of(one, {HTML: 503}, to=lambda request: named_in_query(request) or HTML) as client:
             client.post("/?alpha")
             for _ in range(5):
