@@ -65,6 +65,13 @@ class Attempt:
 
     started: float
     key: bytes | None = None
+    answered_at: float = inf
+    """When it counted in its member's favour. It can still fail afterwards."""
+
+    @property
+    def has_answered(self) -> bool:
+        """Whether the member has begun a successful reply."""
+        return self.answered_at < inf
 
 
 class Circumstances(NamedTuple):
@@ -128,6 +135,10 @@ class Record:
         self.successes = kept * self.successes + 1
         self.failures = kept * self.failures + min(self.streak, MAX_STREAK)
         self.streak = 0.0
+        self.add_credit()
+
+    def add_credit(self) -> None:
+        """Take away the strikes that a success is worth."""
         self.strikes = max(self.strikes - CREDIT, -MAX_CREDIT)
 
     def add_failure(self, share: float, others: Sequence[Record], circumstances: Circumstances) -> float:
@@ -201,6 +212,16 @@ class Health:
         self.cancelled_keys.clear()
         self.pause, self.is_reported = 0.0, False
         return was_reported
+
+    def record_completion(self, attempt: Attempt) -> None:
+        """Note that a call has ended without a failure.
+
+        A member that is merely full refuses new calls like one that is down. But it goes on serving its
+        streams, and has room again when they end.
+        """
+        has_outlasted_a_failure = attempt.answered_at < self.failed_at
+        if has_outlasted_a_failure:
+            self.outages.add_credit()
 
     def record_failure(
         self, failure: Failure, attempt: Attempt, now: float, others: Sequence[Health]

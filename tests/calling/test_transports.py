@@ -377,3 +377,21 @@ async def test_mcp_session_stays_with_its_member_while_a_call_is_open(world):
     world.serve("a", with_sessions("a"))
     world.serve("b", with_sessions("b"))
     await world.call(program)
+
+
+@simulated
+async def test_key_returns_to_a_full_member_when_its_streams_end(world):
+    async def program(coordinator):
+        async with client_of(httpx2, coordinator, key=lambda request: "user") as client:
+            owner = (await client.post("/")).text
+            streams = [asyncio.create_task(client.post("/stream/4")) for _ in range(5)]
+            await asyncio.sleep(1)
+            world.statuses[owner] = 503
+            assert [(await client.post("/")).status_code for _ in range(4)] == [503, 503, 503, 200]
+            await asyncio.gather(*streams)
+            world.statuses.clear()
+            assert (await client.post("/")).text == owner
+
+    world.serve("a")
+    world.serve("b")
+    await world.call(program)

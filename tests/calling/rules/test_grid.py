@@ -10,19 +10,13 @@ pytestmark = pytest.mark.long
 
 CI_STEP = 9
 """One more than the kinds of traffic, so that CI has nearly every situation, each with another kind."""
-UNMET = {"held-out overload-503 keyed-streams": "2.8 % of the calls miss their key's owner, and 2 % may"}
-"""Shortfalls that are neither accepted nor fixed. A fix fails the test until its entry is removed."""
 
 
 def cases(label, rows):
-    found = []
-    for number, row in enumerate(rows):
-        name = f"{label} {row}"
-        marks = [] if number % CI_STEP == 0 else [pytest.mark.extended]
-        if name in UNMET:
-            marks.append(pytest.mark.xfail(reason=UNMET[name], raises=AssertionError, strict=True))
-        found.append(pytest.param(row, id=name, marks=marks))
-    return found
+    return [
+        pytest.param(row, id=f"{label} {row}", marks=() if number % CI_STEP == 0 else pytest.mark.extended)
+        for number, row in enumerate(rows)
+    ]
 
 
 @pytest.mark.parametrize("row", cases("tuning", TUNING) + cases("held-out", HELD_OUT))

@@ -158,6 +158,16 @@ def test_only_key_leaves_its_owner_if_the_others_recover_unnoticed(size, interva
     assert later.count(owner) < len(later) / 5
 
 
+@pytest.mark.parametrize(("answered_at", "is_down"), [(-1.0, False), (3.0, True)])
+def test_streams_that_outlast_the_outages_return_a_members_keys(answered_at, is_down):
+    health = after([OUTAGE] * 3)
+    for _ in range(3):
+        assert health.is_down
+        health.record_completion(Attempt(-2.0, answered_at=answered_at))
+    assert health.is_down == is_down
+    assert health.pause == 16, "calls without a key lose nothing by going elsewhere"
+
+
 def test_calls_that_fail_together_count_once():
     health = Health()
     assert not any(health.record_failure(OUTAGE, Attempt(0.0), 0.5, [Health()]) for _ in range(10))

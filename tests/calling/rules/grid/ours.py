@@ -33,17 +33,23 @@ class Ours:
 
     def on_data(self, call):
         if failure_of_status(call.status) is None:
+            self.attempts[call].answered_at = self.world.now
             self.by_name[call.member].health.record_success(self.world.now)
 
     def on_end(self, call):
-        self.by_name[call.member].calls.remove(call)
-        del self.attempts[call]
+        if failure_of_status(call.status) is None:
+            self.by_name[call.member].health.record_completion(self.attempts[call])
+        self._release(call)
 
     def on_error(self, call, kind):
         is_cancelled = kind in ("cancelled", "gave up")  # the library cannot tell them apart
         self._record(call, CANCELLED if is_cancelled else Failure(kind, is_outage=True))
-        self.on_end(call)
+        self._release(call)
         return kind in UNSENT and len(call.tried) < ATTEMPTS
+
+    def _release(self, call):
+        self.by_name[call.member].calls.remove(call)
+        del self.attempts[call]
 
     def _record(self, call, failure):
         member = self.by_name[call.member]
