@@ -205,13 +205,17 @@ class Health:
 
     def record_success(self, now: float) -> bool:
         """Note a call that succeeded. Return whether the member has recovered from a reported fault."""
-        was_reported = self.is_reported
         self.failures.add_success()
         self.outages.add_success()
         self.answered_at = now
         self.cancelled_keys.clear()
-        self.pause, self.is_reported = 0.0, False
-        return was_reported
+        self.pause = 0.0
+        # One success is no recovery, because a member may fail only some of its calls.
+        strikes = max(self.failures.strikes, self.outages.strikes)
+        has_recovered = self.is_reported and strikes <= MIN_STRIKES
+        if has_recovered:
+            self.is_reported = False
+        return has_recovered
 
     def record_completion(self, attempt: Attempt) -> None:
         """Note that a call has ended without a failure.

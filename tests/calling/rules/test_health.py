@@ -82,7 +82,15 @@ def test_member_that_fails_every_other_call_is_avoided_and_reported():
     outcomes = cycle([OUTAGE, None])
     calls, warnings = run(1, 3, lambda name, now: next(outcomes) if name == "0" else None, 120, interval=0.25)
     assert sum(name == "0" for _, name in calls) < len(calls) / 15
-    assert {name for _, name in warnings} == {"0"}
+    assert [name for _, name in warnings] == ["0"]
+
+
+@pytest.mark.parametrize("failures", [3, 100])
+def test_recovery_is_reported_once_when_the_strikes_have_gone(failures):
+    health = after([OUTAGE] * failures)
+    recoveries = [health.record_success(failures + number) for number in range(40)]
+    assert recoveries.count(True) == 1
+    assert 10 < recoveries.index(True) < 20
 
 
 def test_failing_member_is_avoided_although_calls_are_rare():
