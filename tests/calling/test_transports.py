@@ -128,7 +128,10 @@ async def test_failing_member_is_avoided_reported_and_used_again(world, caplog):
             world.statuses.clear()
             await asyncio.sleep(15)
             await names_of(client, 16)  # its pause also lasts for a number of calls
-            return during, await names_of(client, 6)
+            after = await names_of(client, 6)
+            assert "succeed again" not in caplog.text
+            await names_of(client, 30)
+            return during, after
 
     caplog.set_level(logging.INFO, "gossipgroups.calling")
     world.serve("a")
