@@ -9,8 +9,8 @@ from inspect import isawaitable
 from typing import Any
 
 from gossipgroups.api.arguments import Name
+from gossipgroups.calling.log import logger
 from gossipgroups.calling.loops import current_time
-from gossipgroups.calling.router import logger
 from gossipgroups.calling.sessions import find_session
 from gossipgroups.calling.uvicorn_internals import App
 

@@ -9,7 +9,8 @@ from typing import Any
 from gossipgroups.calling.arguments import check_key, check_target
 from gossipgroups.calling.choice import Member, Need, Where, both, find_accepted
 from gossipgroups.calling.named import NamedMember
-from gossipgroups.calling.router import Call, Router
+from gossipgroups.calling.outcomes import Call
+from gossipgroups.calling.router import Router
 from gossipgroups.calling.sessions import find_session, prefix_of
 from gossipgroups.ownership import OwnedKey
 
@@ -43,13 +44,15 @@ class Destination:
         self.refusing: set[Member] = set()
         """The members that get no further attempt."""
         self.need = Need(both(route.where, target) if callable(target) else route.where, key, self.tried)
-        self.named = NamedMember(route.router, target, route.where) if isinstance(target, str) else None
+        self.named = (
+            NamedMember(route.router.roster, target, route.where) if isinstance(target, str) else None
+        )
         self.session = find_session(request.headers.raw)
 
     def find(self, now: float) -> Member | None:
         """Return the member for the next attempt, if there is one now. Raises `CoordinatorClosed`."""
         router = self._route.router
-        members = router.members()
+        members = router.roster.members()
         if self.refusing:
             members = [member for member in members if member not in self.refusing]
         issuer = None if self.session is None else self._find_issuer(members)
@@ -66,11 +69,11 @@ class Destination:
 
     def awaits_issuer(self) -> bool:
         """Return whether the member of the request's session is absent, but may still return."""
-        return self.session is not None and any(map(self._holds_session, self._route.router.awaited()))
+        return self.session is not None and any(map(self._holds_session, self._route.router.roster.awaited()))
 
     def awaits_tried_member(self) -> bool:
         """Return whether the member of a failed attempt is absent, but may still return."""
-        return any(member in self.tried for member in self._route.router.awaited())
+        return any(member in self.tried for member in self._route.router.roster.awaited())
 
     def _find_issuer(self, members: Sequence[Member]) -> Member | None:
         """Return the session's member. If that is gone, another's 404 tells the client to start anew."""

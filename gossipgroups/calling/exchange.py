@@ -10,7 +10,7 @@ from gossipgroups.calling.causes import arose_in, shows_failed_connect
 from gossipgroups.calling.destination import Destination, Route
 from gossipgroups.calling.health import Failure, describe_error, failure_of_status
 from gossipgroups.calling.httpx_internals import url_at
-from gossipgroups.calling.router import Call
+from gossipgroups.calling.outcomes import Call
 from gossipgroups.calling.sessions import SESSION_HEADER, find_session, prefix_of, remove_prefix
 from gossipgroups.errors import CoordinatorClosed
 from gossipgroups.reactor.futures import Future
@@ -36,9 +36,10 @@ class Exchange:
     """The current attempt."""
 
     def __init__(self, route: Route, http: Any, request: Any, clock: Callable[[], float]) -> None:
+        self._roster, self._outcomes = route.router.roster, route.router.outcomes
         if request.url.host != route.host:  # or another host's credentials would go to a member
             raise http.UnsupportedProtocol(
-                f"cannot send a request for the host {request.url.host!r} to group {route.router.group!r}, "
+                f"cannot send a request for the host {request.url.host!r} to group {self._roster.group!r}, "
                 f"whose transport serves {route.host!r}; correct the URL or host=, or reach other hosts too "
                 f"with mounts={{'all://*{route.host}': transport}}"
             )
@@ -68,7 +69,7 @@ class Exchange:
 
     def begin_attempt(self) -> Future[Any] | None:
         """Open `call`, or return what to wait for before trying again. Raises if the request has failed."""
-        changed, now = self._router.changed, self._clock()
+        changed, now = self._roster.changed, self._clock()
         try:
             member = self._destination.find(now)
         except CoordinatorClosed as error:
@@ -161,7 +162,7 @@ class Exchange:
         response.extensions["member_id"] = name
         self.call.status = response.status_code
         if (failure := failure_of_status(response.status_code)) is not None:
-            self._router.record_failure(self.call, failure, self._clock())
+            self._outcomes.record_failure(self.call, failure, self._clock())
         elif self._may_stay_silent(response.status_code):
             self.note_data()
         if (session := find_session(response.headers.raw)) is not None:
@@ -170,13 +171,13 @@ class Exchange:
     def note_data(self) -> None:
         """Count the member's answer. A stream's headers come before any work, and its end much later."""
         if not self.call.has_answered:
-            self._router.record_answer(self.call, self._clock())
+            self._outcomes.record_answer(self.call, self._clock())
 
     def fail(self, error: BaseException) -> None:
         """End the call. If the error is the member's, count it, and name the member in its message."""
         http, call = self.http, self.call
         if not isinstance(error, Exception):  # the call stays open until its response is closed
-            self._router.record_cancellation(call, self._clock())
+            self._outcomes.record_cancellation(call, self._clock())
             return
         self.release()
         if not self._is_transport_error(error):
@@ -186,17 +187,17 @@ class Exchange:
         if self._was_cut_by_close(error):
             reason, is_local = "its transport was closed, as happens when any of its clients closes", True
         if is_local:
-            self._router.disregard(call)
+            self._outcomes.disregard(call)
         else:
-            self._router.record_failure(call, Failure(reason, is_outage=True), self._clock())
-        member = self._router.describe(call.member)
+            self._outcomes.record_failure(call, Failure(reason, is_outage=True), self._clock())
+        member = self._roster.describe(call.member)
         error.args = (f"the call to {member} failed: {reason}; {self._advice_for(error)}",)
 
     def finish(self) -> None:
         """End the call, because its response is closed."""
         self.release()
         if self.call.has_answered or not self._is_closed:
-            self._router.record_success(self.call, self._clock())
+            self._outcomes.record_success(self.call, self._clock())
 
     def release(self) -> None:
         """Stop counting the call as open. This takes no lock, so a finaliser may call it."""
@@ -222,11 +223,11 @@ class Exchange:
             return changed
         if destination.awaits_issuer():
             raise self._cannot_call("the member of the MCP session has stopped answering; nothing was sent")
-        self._router.count_no_member()
-        raise self.http.ConnectError(self._router.explain_absence(destination.need.where))
+        self._outcomes.count_no_member()
+        raise self.http.ConnectError(self._roster.explain_absence(destination.need.where))
 
     def _cannot_call(self, reason: str) -> Exception:
-        error: Exception = self.http.ConnectError(f"cannot call group {self._router.group!r}: {reason}")
+        error: Exception = self.http.ConnectError(f"cannot call group {self._roster.group!r}: {reason}")
         return error
 
     def _note_session_post(self) -> None:

@@ -12,7 +12,7 @@ import uvicorn
 
 from gossipgroups.api.arguments import Name
 from gossipgroups.calling.advertising import START_CHECK_INTERVAL
-from gossipgroups.calling.router import logger
+from gossipgroups.calling.log import logger
 from gossipgroups.errors import InvalidValue
 
 

@@ -8,7 +8,7 @@ from typing import Any
 
 from gossipgroups.api.arguments import Name, check_group
 from gossipgroups.calling.choice import port_of
-from gossipgroups.calling.router import logger
+from gossipgroups.calling.log import logger
 from gossipgroups.errors import InvalidValue, shortened
 from gossipgroups.protocol.groups.view import capabilities_of
 from gossipgroups.protocol.ids import Address, NodeId

@@ -12,8 +12,8 @@ import uvicorn
 
 from gossipgroups.api.arguments import Name
 from gossipgroups.calling.advertising import GRACE
+from gossipgroups.calling.log import logger
 from gossipgroups.calling.loops import current_time
-from gossipgroups.calling.router import logger
 from gossipgroups.calling.server_connections import (
     Stream,
     carries_events,

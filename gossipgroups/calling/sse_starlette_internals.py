@@ -15,7 +15,7 @@ from functools import cache
 from inspect import iscoroutinefunction
 from typing import Any
 
-from gossipgroups.calling.router import logger
+from gossipgroups.calling.log import logger
 
 MODULE = "sse_starlette.sse"
 WAIT_METHOD = "_listen_for_exit_signal"

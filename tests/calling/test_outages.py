@@ -224,7 +224,7 @@ async def test_get_in_a_thread_waits_if_its_end_would_cut_off_a_patient_call(wor
 
     async def program(coordinator):
         router = Router(coordinator, GROUP, ends_calls_together=True)
-        (member,) = router.members()
+        (member,) = router.roster.members()
         get = router.begin(member, Need(), 0.0, is_patient=False)
         router.begin(member, Need(), 0.0, is_patient=has_patient_call)
         await anyio.sleep(FAULT_AT + OUTAGE + 3)

@@ -1,0 +1,125 @@
+"""Records how each call went: in its member's health, in the coordinator's counts, and in the log."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from threading import RLock
+
+from gossipgroups.calling.choice import (
+    Member,
+    Where,
+)
+from gossipgroups.calling.health import CANCELLED, Attempt, Failure
+from gossipgroups.calling.log import logger
+from gossipgroups.calling.roster import Roster
+from gossipgroups.reactor.futures import Future
+from gossipgroups.runtime.call_counts import Outcome
+
+
+@dataclass(eq=False, slots=True, kw_only=True)
+class Call(Attempt):
+    """One attempt to call a member."""
+
+    member: Member
+    where: Where | None
+    is_patient: bool
+    """Whether it cannot be repeated elsewhere, and so waits for a dead node that may still return."""
+    lost: Future[None] = field(default_factory=Future)
+    """Completes in the gossip loop if the member's node is dead, and the call no longer waits for it."""
+    is_cut_off: bool = False
+    """Whether its connection was shut down because of a death, which may be before `lost` completes."""
+    has_outcome: bool = False
+    status: object = None
+    """The HTTP status of its reply, if it has one."""
+
+
+class Outcomes:
+    """Gives each of a client's calls one outcome. Any thread but the gossip loop's may use it."""
+
+    def __init__(self, roster: Roster) -> None:
+        self._roster = roster
+        self._lock = RLock()
+        """Protects the health of all members."""
+
+    def record_answer(self, call: Call, now: float) -> None:
+        """Count a call in its member's favour, once, and unless it has failed."""
+        if call.has_answered or call.has_outcome:
+            return
+        call.answered_at, member = now, call.member
+        with self._lock:
+            has_recovered = member.health.record_success(now)
+        if has_recovered:
+            logger.info(
+                "calls to member %(member_id)r of group %(group_id)r succeed again",
+                member_id=member.name,
+                group_id=self._roster.group,
+            )
+
+    def record_success(self, call: Call, now: float) -> None:
+        """Count a call that has ended as a success, unless it has another outcome."""
+        if not call.has_outcome:
+            self.record_answer(call, now)
+            with self._lock:
+                call.member.health.record_completion(call)
+            # A 4xx is usually the request's fault, but is also all that shows a port of another service.
+            is_rejected = isinstance(call.status, int) and call.status >= 400
+            self._count(call, "rejected" if is_rejected else "succeeded")
+
+    def record_cancellation(self, call: Call, now: float) -> None:
+        """Count a cancelled call against its member, unless that had begun to answer."""
+        if not call.has_answered:
+            self.record_failure(call, CANCELLED, now)
+
+    def record_failure(self, call: Call, failure: Failure, now: float) -> None:
+        """Count a call against its member, unless it has another outcome. This runs the call's `where`."""
+        if call.has_outcome:
+            return
+        member = call.member
+        self._count(call, _outcome_of(failure))
+        rivals = self._roster.rivals_of(member, call.where)
+        self._roster.note_time(now)
+        with self._lock:
+            should_warn = member.health.record_failure(failure, call, now, rivals)
+            is_avoided = member.health.pause > 0
+        if should_warn:
+            effect = (
+                "other members are preferred until it recovers" if is_avoided else "no member does better"
+            )
+            logger.warning(
+                "calls to member %(member_id)r of group %(group_id)r at %(address)s keep failing: "
+                "%(reason)s; %(effect)s, so check its server and firewall",
+                member_id=member.name,
+                group_id=self._roster.group,
+                address=member.address,
+                reason=failure.reason,
+                effect=effect,
+            )
+
+    def disregard(self, call: Call) -> None:
+        """Leave a call out of its member's health and counts, because it failed on the caller's side."""
+        call.has_outcome = True
+
+    def count_cancellation(self, call: Call) -> None:
+        """Count a cancelled call that says nothing about its member's health."""
+        self._count(call, "cancelled")
+
+    def count_no_member(self) -> None:
+        """Count a call that fails because no member is suitable."""
+        handle = self._roster.handle
+        handle.call_counts.count_no_member(self._roster.group, handle.snapshot)
+
+    def count_failed_connection(self, member: Member) -> None:
+        """Count a connection that could not be opened as an outage, because no call ever meets that fault."""
+        handle = self._roster.handle
+        handle.call_counts.count_attempt(self._roster.group, member.name, "outage", handle.snapshot)
+
+    def _count(self, call: Call, outcome: Outcome) -> None:
+        call.has_outcome = True
+        handle = self._roster.handle
+        handle.call_counts.count_attempt(self._roster.group, call.member.name, outcome, handle.snapshot)
+
+
+def _outcome_of(failure: Failure) -> Outcome:
+    if failure is CANCELLED:
+        return "cancelled"
+    return "outage" if failure.is_outage else "failed"
