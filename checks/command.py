@@ -10,8 +10,8 @@ from fnmatch import fnmatchcase
 
 import click
 
-from checks import ledger, shell
-from checks.task import OUTPUT, STATE, Task
+from checks import ledger, record, shell
+from checks.task import OUTPUT, RECORD, STATE, Task
 
 LOGS = STATE / "logs"
 TAIL = 20
@@ -29,6 +29,7 @@ Exits with status 1 if a selected task is still outdated in the end.
 @click.command(help=HELP)
 @click.argument("names", nargs=-1)
 @click.option("--list", "is_listing", is_flag=True, help="Only list the outdated tasks, and what they need.")
+@click.option("--save", "is_saving", is_flag=True, help=f"Only note all up-to-date tasks in {RECORD}.")
 @click.option("--verbose", is_flag=True, help="With --list, also show each task's command and inputs.")
 @click.option("--force", is_flag=True, help="Treat the selected tasks as outdated, and skip none.")
 @click.option("--skip", multiple=True, metavar="NAME", help="Leave out this task or pattern. Repeatable.")
@@ -44,11 +45,16 @@ def main(
     *,
     names: tuple[str, ...],
     is_listing: bool,
+    is_saving: bool,
     verbose: bool,
     force: bool,
     skip: tuple[str, ...],
     without: tuple[str, ...],
 ) -> None:
+    if is_saving:
+        _save(tasks)
+        return
+
     skipped = _match(tasks, skip)
     selected = [
         task
@@ -111,6 +117,20 @@ def _list(tasks: Sequence[Task], *, force: bool, verbose: bool) -> None:
                 exceptions = f", except {' '.join(inputs.exceptions)}" if inputs.exceptions else ""
                 click.echo(f"    reads {' '.join(inputs.prefixes) or 'every file'}{exceptions}")
     click.echo(f"{outdated} of {len(tasks)} tasks are outdated")
+
+
+def _save(tasks: Sequence[Task]) -> None:
+    files = ledger.list_files()
+    passed = {task.name: task for task in tasks if ledger.why_outdated(task, files) is None}
+    saved = []
+    for task in passed.values():
+        is_published = task.published_by is None or task.published_by in passed
+        if is_published or record.has_passed(task, files):
+            saved.append(task)
+        else:
+            click.echo(f"{task.name}: not saved until {task.published_by} has copied its results")
+    record.save(saved, files)
+    click.echo(f"saved {len(saved)} of {len(tasks)} tasks; commit {RECORD}")
 
 
 def _attempt(task: Task, prerequisite: Task | None, *, force: bool) -> bool:

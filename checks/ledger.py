@@ -21,7 +21,8 @@ from doit.exceptions import TaskFailed
 from doit.task import dict_to_task
 from doit.tools import config_changed
 
-from checks.task import OUTPUT, RESULTS, STATE, Task
+from checks import record
+from checks.task import OUTPUT, RECORD, RESULTS, STATE, Task
 
 DATABASE = STATE / "doit.sqlite3"
 
@@ -29,7 +30,7 @@ DATABASE = STATE / "doit.sqlite3"
 def list_files() -> list[str]:
     """Return the files that git does not ignore, whether committed or not, and the results of tasks."""
     results = [str(path) for folder in (OUTPUT, RESULTS) for path in folder.rglob("*") if path.is_file()]
-    return sorted({*list_checkout(), *results})
+    return sorted({*list_checkout(), *results} - {str(RECORD)})
 
 
 def list_checkout() -> list[str]:
@@ -41,10 +42,12 @@ def list_checkout() -> list[str]:
 
 def why_outdated(task: Task, files: Sequence[str]) -> str | None:
     """Return the reason why a task must run, or `None` if it is up to date."""
+    if record.has_passed(task, files):
+        return None
     STATE.mkdir(parents=True, exist_ok=True)
     with closing(Dependency(SqliteDB, str(DATABASE))) as database:
         if not database.get_values(task.name):
-            return "has not passed yet"
+            return "has not passed with these inputs"
         definition = {"name": task.name, "actions": None, **_conditions(task, files)}
         status = database.get_status(dict_to_task(definition), {}, get_log=True)
     if status.status == "up-to-date":
@@ -76,6 +79,8 @@ def run_and_record(task: Task, action: Callable[[], bool]) -> bool:
         {"DOIT_CONFIG": settings, "task_check": lambda: definition | _conditions(task, list_files())}
     )
     status: int = DoitMain(loader, config_filenames=()).run(["run", "--always-execute"])
+    if status != 0 and record.has_passed(task, list_files()):
+        record.forget(task)
     return status == 0
 
 

@@ -14,6 +14,8 @@ OUTPUT = STATE / "output"
 """The output of each task's last successful run."""
 RESULTS = STATE / "results"
 SCORES = STATE / "scores.json"
+RECORD = Path("checks/passed.json")
+"""The passes that `--save` shares with other checkouts. It is the input of no task."""
 
 
 @dataclass(frozen=True)
@@ -52,6 +54,8 @@ class Task:
     """Returns arguments that do not change the outcome, and therefore do not outdate the task."""
     then_update: str = ""
     """The passage of the manual that quotes its figures, unless that is generated."""
+    published_by: str | None = None
+    """A task that copies its results into the manual. Until then, only this checkout has them."""
 
     def select_inputs(self, paths: Iterable[str]) -> list[str]:
         return [path for path in paths if any(path in files for files in self.inputs)]

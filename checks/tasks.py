@@ -228,6 +228,7 @@ def _benchmarks() -> Iterator[Task]:
         (*SIMULATION, code("gossipgroups/calling/", "sims/calling/")),
         programs=("ip", "haproxy"),
         then_update="the sentences around the tables in docs/performance.md#calling-members",
+        published_by="tables",
     )
     peers = (*SIMULATION, SCORECARD, code("sims/peers/"))
     yield benchmark(
@@ -275,6 +276,7 @@ def _experiments() -> Iterator[Task]:
             after="scorecard" if is_large else None,
             reason_to_skip=partial(experiments.reason_to_skip, name) if is_large else None,
             extra_arguments=partial(experiments.resume_option, name),
+            published_by="tables",
         )
 
 

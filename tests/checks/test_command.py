@@ -1,6 +1,7 @@
 """The command runs exactly what is outdated, and survives failures and interruptions."""
 
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -8,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from checks.inputs import code
-from checks.task import OUTPUT, Task
+from checks.inputs import EVERYTHING, code
+from checks.task import OUTPUT, RECORD, STATE, Task
 from tests.checks.support import ROOT, invoke, outdated, write
 from tests.support.waiting import LIMIT, wait_until
 
@@ -149,6 +150,50 @@ def test_command_gets_this_python_its_variables_and_a_new_seed():
     assert len(seeds) == 2
 
 
+def save_and_clone(tasks):
+    """Keep only what a commit would carry."""
+    assert invoke(tasks, "--save").exit_code == 0
+    shutil.rmtree(STATE)
+
+
+def test_saved_passes_count_in_a_new_clone_until_an_input_or_the_command_changes():
+    tasks = [task("a"), task("b"), task("broken", then="false"), Task("all", "true", (EVERYTHING,))]
+    invoke(tasks)
+    save_and_clone(tasks)
+    assert outdated(tasks) == {"broken"}
+    assert outdated([task("b", then="echo")]) == {"b"}
+    write("a/input.py", "2")
+    assert outdated(tasks) == {"a", "broken", "all"}
+
+
+def test_failure_withdraws_a_saved_pass():
+    tasks = [task("a", then="test ! -e build/broken"), task("b")]
+    invoke(tasks)
+    save_and_clone(tasks)
+    write("build/broken")
+    invoke(tasks, "--force")
+    assert outdated(tasks) == {"a"}
+
+
+def test_measurement_is_saved_only_once_its_results_are_in_the_manual():
+    tasks = [task("a", published_by="tables"), task("tables")]
+    invoke(tasks, "a")
+    save_and_clone(tasks)
+    assert outdated(tasks) == {"a", "tables"}
+    invoke(tasks)
+    save_and_clone(tasks)
+    write("tables/input.py", "2")
+    save_and_clone(tasks)
+    assert outdated(tasks) == {"tables"}
+
+
+def test_record_with_a_merge_conflict_is_refused():
+    write(RECORD, "<<<<<<< HEAD")
+    result = invoke([task("a")])
+    assert result.exit_code == 1
+    assert f"cannot read {RECORD}" in result.output
+
+
 WAITER = """
 import time
 from pathlib import Path
@@ -164,7 +209,7 @@ except KeyboardInterrupt:
 """
 RUNNER = """
 import os, runpy, sys, types
-from checks.inputs import code
+from checks.inputs import EVERYTHING, code
 from checks.task import Task
 
 sys.modules["checks.tasks"] = tasks = types.ModuleType("tasks")
