@@ -41,11 +41,18 @@ def load_scores(path: Path) -> Scores:
 
 
 def load_baselines() -> dict[str, Scores]:
-    """Return the stored baselines by release."""
-    return {path.stem: load_scores(path) for path in sorted(BASELINES.glob("*.json"))}
+    """Return the stored baselines by release, the oldest first."""
+    paths = sorted(BASELINES.glob("*.json"), key=lambda path: _release_order(path.stem))
+    return {path.stem: load_scores(path) for path in paths}
 
 
 def newest_release(baselines: Iterable[str]) -> str:
     """Return the highest version among the names. The others are the first recordings of clusters."""
     versions = [name for name in baselines if name[0].isdigit()]
-    return max(versions, key=lambda name: [int(part) for part in name.split(".")])
+    return max(versions, key=_release_order)
+
+
+def _release_order(name: str) -> tuple[bool, list[int], str]:
+    """Sort 0.10.0 after 0.9.0, and other names after all versions."""
+    numbers = [int(part) for part in name.split(".") if part.isdecimal()]
+    return not numbers, numbers, name

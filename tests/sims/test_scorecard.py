@@ -77,6 +77,14 @@ def test_newest_release_has_six_rounds_of_every_figure():
         assert {figure: len(values) for figure, values in figures.items()} == expected, row
 
 
+def test_baselines_are_in_the_order_of_their_releases(tmp_path, monkeypatch):
+    names = ["0.9.0", "0.10.0", "hosted5"]
+    for name in names:
+        (tmp_path / f"{name}.json").symlink_to(BASELINES / "hosted5.json")
+    monkeypatch.setattr("sims.scorecard.scores.BASELINES", tmp_path)
+    assert list(load_baselines()) == names
+
+
 def test_newest_release_is_found_by_number():
     assert newest_release(["0.9.0", "0.10.0", "hosted5"]) == "0.10.0"
 
