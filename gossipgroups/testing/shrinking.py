@@ -16,6 +16,9 @@ ranges of the flags. Hypothesis begins to shrink by setting each small integer t
 tries the edits in their order. Any other order only takes more plays. The number of flags is fixed, so that
 deleting a choice leaves too few.
 
+An example may draw hundreds of schedules, and hypothesis fails a test whose examples are mostly rejected or
+too large. All schedules of an example therefore share one mode, and only the first few have flags.
+
 The choices come from `st.randoms`, which shrinks like any strategy but has no parts. Hypothesis follows an
 example that has parts with several near copies, so that a search would try few different schedules.
 """
@@ -23,6 +26,8 @@ example that has parts with several near copies, so that a search would try few 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
+from dataclasses import dataclass
+from functools import partial
 from random import Random
 
 import hypothesis
@@ -43,8 +48,22 @@ FIRST_SOURCE, SOURCES = 3**26, 2**24
 LARGEST_SEED = 2**16
 APPLIED, PENDING = 0, 2
 """The values of a flag. 1 is invalid, because hypothesis also changes pairs of integers by 1."""
+SCHEDULES_WITH_FLAGS = 16
+"""The limit for one example. Their flags take about a third of the size that hypothesis allows."""
+LARGEST_COMPACT_SOURCE = 2**15 - 1
+"""The largest source of a schedule without flags. It fits in two bytes."""
+
+
+@dataclass(slots=True)
+class _Example:
+    """What the schedules of one example share."""
+
+    schedule_count: int = 0
+    is_editable: bool = False
+
 
 _CHOICES = st.randoms(use_true_random=False)
+_EXAMPLE = st.shared(st.builds(_Example))
 
 
 @st.composite
@@ -58,8 +77,15 @@ def shrinkable_schedules(
     """Draw the schedules of `draw_actions`, whose `faults` hit the `targets`. The simplest has no step."""
     if hypothesis.__version_info__ < OLDEST_HYPOTHESIS:
         note(f"hypothesis {hypothesis.__version__} may be unable to shrink a schedule; upgrade it")
-    choices = draw(_CHOICES)
-    is_editable = choices.randint(0, LARGEST_MODE) == 0
+    choices, example = draw(_CHOICES), draw(_EXAMPLE)
+    example.schedule_count += 1
+    if example.schedule_count > SCHEDULES_WITH_FLAGS:
+        return _draw_compact(choices, partial(draw_actions, draw), example.is_editable).to_schedule(hosts)
+    if example.schedule_count == 1:
+        example.is_editable = choices.randint(0, LARGEST_MODE) == 0
+    else:
+        _record(choices, 0)  # becomes the mode if hypothesis deletes the earlier schedules
+    is_editable = example.is_editable
     source = choices.randint(FIRST_SOURCE, FIRST_SOURCE + SOURCES - 1)
     if source == FIRST_SOURCE:
         if not is_editable:
@@ -86,6 +112,17 @@ def shrinkable_schedules(
         elif flag != PENDING:
             reject()
     return draft.to_schedule(hosts)
+
+
+def _draw_compact(choices: Random, draw_actions: Callable[[Random], Actions], is_editable: bool) -> Draft:
+    """Draw a schedule as a source and a length. It shrinks by losing its end, or to another source."""
+    source = choices.randint(0, LARGEST_COMPACT_SOURCE)
+    if source == 0:
+        return Draft.from_actions([], seed=0)
+    actions = draw_actions(Random(source))
+    shortest = 0 if is_editable else len(actions)
+    length = choices.randint(shortest, len(actions))
+    return Draft.from_actions(actions[:length], seed=source)
 
 
 def _record(choices: Random, value: int) -> None:

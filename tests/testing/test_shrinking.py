@@ -8,9 +8,11 @@ import pytest
 from hypothesis import given, seed, settings
 from hypothesis import strategies as st
 from hypothesis.database import InMemoryExampleDatabase
+from hypothesis.stateful import RuleBasedStateMachine, rule, run_state_machine_as_test
 
 from gossipgroups.testing import Crash, Partition, Pause, Schedule, Start, Step, Stop, Wait
 from gossipgroups.testing.edits import Draft, edits_of
+from gossipgroups.testing.shrinking import SCHEDULES_WITH_FLAGS
 from gossipgroups.testing.strategies import FAULTS, PATIENT, schedules
 
 pytestmark = pytest.mark.usefixtures("untraced")
@@ -108,6 +110,51 @@ def test_schedule_and_the_other_arguments_all_shrink():
     arguments = st.tuples(st.integers(0, 1000), schedules(HOSTS, most=2), st.lists(st.integers(0, 1000)))
     played = shrink(arguments, lambda each: each[0] >= 50 and has(Pause)(each[1]) and len(each[2]) >= 2)
     assert played[-1] == (50, Schedule(HOSTS, (Pause("alpha"),)), [0, 0])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("count", [50, 400, pytest.param(1000, marks=pytest.mark.extended)])
+def test_example_with_many_schedules_passes_the_health_checks(count):
+    variety = []
+
+    @settings(max_examples=12, database=None)
+    @given(st.lists(schedules(HOSTS), min_size=count, max_size=count))
+    def collect(drawn):
+        variety.append(len({schedule.steps for schedule in drawn}))
+
+    collect()
+    assert sum(different > count / 2 for different in variety) >= 6
+
+
+@pytest.mark.long
+def test_stateful_machine_draws_a_schedule_in_each_of_its_steps():
+    runs = []
+
+    class Machine(RuleBasedStateMachine):
+        def __init__(self):
+            super().__init__()
+            runs.append([])
+
+        @rule(schedule=schedules(HOSTS))
+        def collect(self, schedule):
+            runs[-1].append(schedule)
+
+    run_state_machine_as_test(Machine, settings=settings(max_examples=20, stateful_step_count=100))
+    assert max(map(len, runs)) == 100
+
+
+@pytest.mark.long
+def test_second_schedule_of_an_example_shrinks_like_the_first():
+    strategy = schedules(HOSTS, most=2)
+    played = shrink(st.tuples(strategy, strategy), lambda pair: has(Pause)(pair[1]))
+    assert played[-1] == (Schedule(HOSTS), Schedule(HOSTS, (Pause("alpha"),)))
+
+
+@pytest.mark.extended
+def test_schedule_without_flags_loses_the_steps_after_its_failure():
+    strategies = [schedules(HOSTS, most=0)] * SCHEDULES_WITH_FLAGS + [schedules(HOSTS)]
+    *_, last = shrink(st.tuples(*strategies), lambda drawn: has(Pause)(drawn[-1]))[-1]
+    assert isinstance(last.steps[-1], Pause)
 
 
 @dataclass(frozen=True, repr=False)
