@@ -13,10 +13,14 @@ import weakref
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 
+from gossipgroups.testing.references import has_incremental_collector
+
 __tracebackhide__ = True  # pytest shows the program's and the check's frames
 
 YOUNG_COLLECTIONS = 500
 """Collections of the youngest generation after which a run's objects age. It bounds a long run's garbage."""
+YOUNG_OBJECTS = 200_000
+"""The same bound for the incremental collector, in objects, because each of its collections ages them all."""
 
 Main = Callable[[], Awaitable[None]]
 
@@ -55,12 +59,19 @@ def ignoring_leaks(main: Main, has_leaked: Callable[[], bool]) -> Iterator[Main]
 
 @contextmanager
 def _ageing_slowly() -> Iterator[None]:
-    first, before, *_ = gc.get_threshold()
-    gc.set_threshold(first, max(before, YOUNG_COLLECTIONS))
+    position, raised = (0, YOUNG_OBJECTS) if has_incremental_collector() else (1, YOUNG_COLLECTIONS)
+    before = gc.get_threshold()[position]
+    if before:  # a first threshold of 0 disables the collector
+        _set_threshold(position, max(before, raised))
     try:
         yield
     finally:
-        first, current, *_ = gc.get_threshold()
         # The program may have set thresholds of its own, and another thread's run may have raised this one.
-        if before < current == YOUNG_COLLECTIONS:
-            gc.set_threshold(first, before)
+        if before < gc.get_threshold()[position] == raised:
+            _set_threshold(position, before)
+
+
+def _set_threshold(position: int, value: int) -> None:
+    thresholds = list(gc.get_threshold())
+    thresholds[position] = value
+    gc.set_threshold(*thresholds)

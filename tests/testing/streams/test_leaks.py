@@ -8,8 +8,6 @@ import pytest
 
 from gossipgroups.testing import Crash, Schedule, Wait
 
-HAS_INCREMENTAL_COLLECTOR = gc.get_threshold()[2] == 0
-"""As in Python 3.14.0, which has only two generations."""
 THRESHOLDS = (700, 10, 10)
 """The smallest defaults of any Python."""
 
@@ -60,7 +58,6 @@ def test_crashed_client_is_finalised_before_the_play_returns(work):
     assert not crash_a_client(work)
 
 
-@pytest.mark.skipif(HAS_INCREMENTAL_COLLECTOR, reason="each of its collections ages all young objects")
 def test_crash_causes_no_pass_over_the_heap(monkeypatch):
     for _ in range(2):
         crash_a_client()
