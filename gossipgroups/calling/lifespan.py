@@ -26,16 +26,22 @@ async def serving(
         """Without its server, the worker would look healthy, and get no calls."""
         if task.cancelled() or was_signalled():  # the server has passed the signal on
             return
-        if (error := task.exception()) is not None:
+        error = task.exception()
+        if not _can_signal_host():
+            logger.error(
+                "the server of group %(group_id)r has ended: %(error)s; its worker gets no more calls, and "
+                "does not handle SIGTERM in this thread, so restart the worker",
+                group_id=group,
+                error=error or "it was asked to stop",
+            )
+            return
+        if error is not None:
             logger.error(
                 "the server of group %(group_id)r has failed, so its worker stops: %(error)s",
                 group_id=group,
                 error=error,
             )
-        # Without a handler, as in a test, the signal would kill the process.
-        is_main_thread = threading.current_thread() is threading.main_thread()
-        if is_main_thread and callable(signal.getsignal(signal.SIGTERM)):
-            signal.raise_signal(signal.SIGTERM)
+        signal.raise_signal(signal.SIGTERM)
 
     server.started = server.should_exit = server.force_exit = False  # an earlier lifespan may have used it
     task = asyncio.create_task(_serve(server, group))
@@ -50,6 +56,12 @@ async def serving(
         task.remove_done_callback(stop_host)
         server.should_exit = True
         await task
+
+
+def _can_signal_host() -> bool:
+    """Without a handler, as in a test, the signal would kill the process."""
+    is_main_thread = threading.current_thread() is threading.main_thread()
+    return is_main_thread and callable(signal.getsignal(signal.SIGTERM))
 
 
 async def _serve(server: uvicorn.Server, group: Name) -> None:

@@ -122,6 +122,18 @@ async def test_join_that_is_refused_after_the_startup_stops_the_worker(world, ca
 
 
 @simulated
+async def test_server_that_cannot_stop_its_worker_says_so(world, caplog):
+    async def program(coordinator):
+        signal.signal(signal.SIGTERM, signal.SIG_DFL)
+        async with Worker(coordinator).server.in_lifespan() as server:
+            server.should_exit = True
+            await asyncio.sleep(5)
+
+    await world.call(program)
+    assert "its worker gets no more calls" in caplog.text
+
+
+@simulated
 async def test_port_that_is_in_use_is_an_error_with_the_fix(world):
     async def program(coordinator):
         async with Worker(coordinator, "first", port=81).server.in_lifespan():
