@@ -24,7 +24,19 @@ async def unless_lost(exchange: Exchange, operation: Awaitable[T]) -> T:
     except TimeoutError:
         if not limit.has_expired:
             raise
+    except Exception as error:
+        exchange.raise_if_lost(error)
+        raise
     raise exchange.loss_error()
+
+
+def block_unless_lost(exchange: Exchange, operation: Callable[..., T], *arguments: object) -> T:
+    """`unless_lost` for a thread, which its transport wakes by shutting down the socket."""
+    try:
+        return operation(*arguments)
+    except Exception as error:
+        exchange.raise_if_lost(error)
+        raise
 
 
 class Body:
@@ -66,7 +78,7 @@ class SyncBody(Body):
     def __iter__(self) -> Iterator[bytes]:
         chunks = iter(self._stream)
         try:
-            for chunk in chunks:
+            while (chunk := block_unless_lost(self._exchange, next, chunks, None)) is not None:
                 self._exchange.note_data()
                 yield chunk
             if self._exchange.call.is_cut_off and not self._has_framing():

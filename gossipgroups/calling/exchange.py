@@ -125,6 +125,16 @@ class Exchange:
         error: Exception = self.http.ConnectError("") if is_unsent else self.http.ReadError("")
         return error
 
+    def raise_if_lost(self, error: Exception) -> None:
+        """Raise the error of a loss in place of a timeout that has ended the wait for a dead node.
+
+        Otherwise the error's class, and whether a GET is repeated, would depend on which limit is shorter.
+        """
+        is_timeout = isinstance(error, self.http.ReadTimeout | self.http.WriteTimeout)
+        if is_timeout and self._is_transport_error(error) and self._router.is_dead(self.call.member):
+            self.call.is_cut_off = True
+            raise self.loss_error() from error
+
     def fail_attempt(self, error: BaseException) -> bool:
         """End an attempt that got no reply. Return whether the request may have another."""
         self.release()

@@ -131,6 +131,20 @@ async def test_call_to_a_lost_machine_ends_after_the_wait(world, call):
     assert 6 < await seconds_to_failure(world, call) < LOSS_LIMIT
 
 
+@pytest.mark.parametrize("path", ["/reply/12", "/stream/12"])
+@pytest.mark.parametrize("timeout", [6, 20])
+@simulated
+async def test_error_of_a_loss_does_not_depend_on_the_read_timeout(world, path, timeout):
+    async def program(coordinator):
+        async with client_of(httpx2, coordinator, timeout) as client:
+            with pytest.raises(httpx2.ReadError, match="declared dead"):
+                await client.post(path)
+
+    world.serve("a")
+    world.later(FAULT_AT, world.lose, "a")
+    await world.call(program)
+
+
 @simulated
 async def test_long_suspicion_among_two_nodes_is_part_of_the_wait(world):
     world.serve("a")

@@ -240,6 +240,21 @@ def test_error_does_not_call_a_living_member_dead_if_another_on_its_port_is(coor
             client.post("http://agents?a")
 
 
+@pytest.mark.long
+def test_get_that_times_out_on_a_dead_member_is_repeated_in_a_thread(coordinator):
+    def handle(request):
+        if request.extensions["member_id"] != "a":
+            return httpx2.Response(200)
+        coordinator.join_group(GROUP, {"port": 80}, create=True).get(LIMIT)
+        process.kill()
+        wait_until(lambda: "a" not in coordinator.get_members(GROUP).get(LIMIT))
+        raise httpx2.ReadTimeout("timed out")
+
+    with socket.create_server(("127.0.0.1", 0)) as listener, member_for(listener, coordinator) as process:
+        response = mocked(coordinator, handle).get("http://agents/", timeout=LIMIT)
+    assert response.extensions["member_id"] == "client"
+
+
 def test_transport_follows_each_run_of_its_coordinator_from_the_callers_thread():
     threads = set()
 
