@@ -49,7 +49,7 @@ class Destination:
         )
         self.session = find_session(request.headers.raw)
 
-    def find(self, now: float) -> Member | None:
+    def find(self, now: float, *, may_wait: bool) -> Member | None:
         """Return the member for the next attempt, if there is one now. Raises `CoordinatorClosed`."""
         router = self._route.router
         members = router.roster.members()
@@ -59,7 +59,7 @@ class Destination:
         if self.named is not None and (issuer is None or issuer.name != self.named.name):
             member = self.named.find()
             return None if member in self.refusing else member
-        if issuer is not None or self.awaits_issuer():
+        if issuer is not None or (may_wait and self.awaits_issuer()):
             return issuer
         return router.choose(members, self.need, now)
 

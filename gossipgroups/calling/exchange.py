@@ -71,7 +71,7 @@ class Exchange:
         """Open `call`, or return what to wait for before trying again. Raises if the request has failed."""
         changed, now = self._roster.changed, self._clock()
         try:
-            member = self._destination.find(now)
+            member = self._destination.find(now, may_wait=now < self._deadline)
         except CoordinatorClosed as error:
             raise self._last_error or self._cannot_call(str(error)) from error
         if member is None:

@@ -231,6 +231,25 @@ async def test_conversation_waits_for_its_member_during_an_outage(world, header)
     assert await world.call(program) == "a"
 
 
+@pytest.mark.parametrize("timeout", [1, 5, 20])
+@simulated
+async def test_session_of_a_lost_machine_goes_to_a_member_that_can_restart_it(world, timeout):
+    def app_of(name):
+        return lambda scope, receive, send: reply(send, name, headers=[(b"mcp-session-id", b"1")])
+
+    async def program(coordinator):
+        async with client_of(httpx2, coordinator, timeout) as client:
+            session = (await client.post("/")).headers["mcp-session-id"]
+            await anyio.sleep(FAULT_AT + 3.5)
+            assert "a" not in await coordinator.get_members(GROUP)
+            return (await client.post("/", headers={"mcp-session-id": session})).text
+
+    world.serve("a", app_of("a"))
+    world.later(0.5, world.serve, "b", app_of("b"))
+    world.later(FAULT_AT, world.lose, "a")
+    assert await world.call(program) == "b"
+
+
 @pytest.mark.parametrize("has_patient_call", [False, True])
 @simulated
 async def test_get_in_a_thread_waits_if_its_end_would_cut_off_a_patient_call(world, has_patient_call):
