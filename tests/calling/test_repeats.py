@@ -92,6 +92,29 @@ async def test_close_spares_the_unsent_requests_of_other_clients_and_explains_th
     assert waiting.text == "b"
 
 
+@pytest.mark.parametrize("method", ["GET", "POST"])
+@simulated
+async def test_shared_transport_closes_with_the_last_block_of_its_clients(world, method):
+    closes = []
+
+    class Inner(httpx2.AsyncHTTPTransport):
+        async def aclose(self):
+            closes.append(self)
+            await super().aclose()
+
+    async def call(shared, seconds):
+        async with httpx2.AsyncClient(transport=shared) as client:
+            return (await client.request(method, f"http://{GROUP}/reply/{seconds}")).text
+
+    async def program(coordinator):
+        shared = AsyncGroupTransport(coordinator, GROUP, transport=Inner())
+        return await asyncio.gather(call(shared, 1), call(shared, 2))
+
+    world.serve("a")
+    assert await world.call(program) == ["a", "a"]
+    assert (len(world.received), len(closes)) == (2, 1)
+
+
 @simulated
 async def test_unsent_request_goes_elsewhere_while_its_caller_handles_another_exception(world):
     def refuse_a(request):
