@@ -153,11 +153,6 @@ class Config:
     """Maximum wait at shutdown for peers to acknowledge the leave."""
     drain_timeout: float = 10.0
     """Maximum wait at shutdown for cancelled jobs and accepted requests to end, before the leave."""
-    return_timeout: float = 6.0
-    """How long this node's open calls wait for a member that was declared dead only because it was silent.
-    Higher values let calls survive longer outages, but end the calls to a lost machine later. With 0, the
-    calls end at once.
-    """
     stall_tolerance: float = 0.05
     """A node that wakes up later than planned by more than this has stalled. It does not count the stall
     towards the time for which its peers have been silent.
@@ -166,6 +161,12 @@ class Config:
     """How long a node remembers dead nodes and other tombstones. Lower values save memory under churn, but a
     node that is partitioned for longer than this can resurrect deleted groups.
     """
+    return_timeout: float = 6.0
+    """How long this node's open calls wait for a member that was declared dead only because it was silent.
+    Higher values let calls survive longer outages, but end the calls to a lost machine later. With 0, the
+    calls end at once.
+    """
+    # Add new fields here, because a pickle stores the values by position.
 
     def __post_init__(self) -> None:
         for field in fields(self):
@@ -254,6 +255,22 @@ class Config:
             raise InvalidValue(f"Config has no field {', '.join(sorted(unknown))}{hint}")
         return replace(self, **changes)
 
+
+_FEWEST_PICKLED_FIELDS = 31
+"""Since 0.3.0, every release has begun with the same fields."""
+
+
+def _restore_from_pickle(config: Config, values: list[Any]) -> None:
+    """Use the default for each field that the pickle's release lacked."""
+    if len(values) < _FEWEST_PICKLED_FIELDS:
+        raise InvalidValue("cannot unpickle a Config of a release before 0.3.0; pass the URL instead")
+    for position, field in enumerate(fields(config)):
+        value = values[position] if position < len(values) else field.default
+        object.__setattr__(config, field.name, value)
+
+
+# In early releases of Python 3.11, `dataclass` would replace a method of this name.
+Config.__setstate__ = _restore_from_pickle  # type: ignore[attr-defined]
 
 PRESETS = {"local": Config.local, "lan": Config.lan, "wan": Config.wan}
 """The presets by their names in URLs and on the command line."""

@@ -229,6 +229,8 @@ class SeedsUnreachable(GossipError):
     `key_id` is the key with which a node answered, if this one lacks it, and otherwise `None`.
     """
 
+    key_id: str | None = None  # for an error that 0.9.0 has pickled
+
     def __init__(
         self,
         seeds: tuple[str, ...],
