@@ -132,11 +132,11 @@ async def test_call_to_a_lost_machine_ends_after_the_wait(world, call):
 
 
 @pytest.mark.parametrize("path", ["/reply/12", "/stream/12"])
-@pytest.mark.parametrize("timeout", [6, 20])
+@pytest.mark.parametrize("seconds", [6, 20])
 @simulated
-async def test_error_of_a_loss_does_not_depend_on_the_read_timeout(world, path, timeout):
+async def test_error_of_a_loss_does_not_depend_on_the_read_timeout(world, path, seconds):
     async def program(coordinator):
-        async with client_of(httpx2, coordinator, timeout) as client:
+        async with client_of(httpx2, coordinator, timeout=seconds) as client:
             with pytest.raises(httpx2.ReadError, match="declared dead"):
                 await client.post(path)
 
@@ -231,14 +231,14 @@ async def test_conversation_waits_for_its_member_during_an_outage(world, header)
     assert await world.call(program) == "a"
 
 
-@pytest.mark.parametrize("timeout", [1, 5, 20])
+@pytest.mark.parametrize("seconds", [1, 5, 20])
 @simulated
-async def test_session_of_a_lost_machine_goes_to_a_member_that_can_restart_it(world, timeout):
+async def test_session_of_a_lost_machine_goes_to_a_member_that_can_restart_it(world, seconds):
     def app_of(name):
         return lambda scope, receive, send: reply(send, name, headers=[(b"mcp-session-id", b"1")])
 
     async def program(coordinator):
-        async with client_of(httpx2, coordinator, timeout) as client:
+        async with client_of(httpx2, coordinator, timeout=seconds) as client:
             session = (await client.post("/")).headers["mcp-session-id"]
             await anyio.sleep(FAULT_AT + 3.5)
             assert "a" not in await coordinator.get_members(GROUP)
