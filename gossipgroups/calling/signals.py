@@ -42,8 +42,8 @@ class _SharedHandler:
             signal.raise_signal(number)
 
     def uninstall(self) -> None:
-        is_displaced = signal.getsignal(self._number) is not self
-        if not is_displaced:  # a later handler must stay
+        current = signal.getsignal(self._number)
+        if current is self or not _belongs_to_a_server(current):  # a later server still needs its handler
             self._restore_previous()
         was_called, self._was_called = self._was_called, False
         if was_called:
@@ -67,6 +67,11 @@ class _SharedHandler:
             return False  # uvloop has learnt of the signal through its wake-up descriptor
         # Python's and asyncio's defaults for Ctrl-C are callable too.
         return self._number == signal.SIGTERM or inspect.ismethod(self._previous)
+
+
+def _belongs_to_a_server(handler: object) -> bool:
+    is_plain_server = hasattr(getattr(handler, "__self__", None), "should_exit")
+    return is_plain_server or isinstance(handler, _SharedHandler)
 
 
 @contextmanager

@@ -131,15 +131,16 @@ def test_handler_of_the_event_loop_runs_once(loop, number):
     assert calls == ["server", "program"]
 
 
-def test_server_that_exits_first_leaves_a_later_handler_in_place():
-    calls = []
+def test_server_that_exits_first_leaves_a_later_servers_handler_in_place():
+    calls, later = [], uvicorn.Server(config_of(event_source))
     signal.signal(signal.SIGTERM, lambda *_: calls.append("program"))
     with listening(signal.SIGTERM, lambda *_: calls.append("server")):
-        displaced = signal.signal(signal.SIGTERM, lambda *_: calls.append("later"))
+        displaced = signal.signal(signal.SIGTERM, later.handle_exit)
     signal.raise_signal(signal.SIGTERM)
     signal.signal(signal.SIGTERM, displaced)  # as a plain server does at its exit
     signal.raise_signal(signal.SIGTERM)
-    assert calls == ["later", "program"]
+    assert later.should_exit
+    assert calls == ["program"]
 
 
 def test_handler_that_chains_to_an_earlier_run_does_not_raise_the_default(monkeypatch):
@@ -150,7 +151,15 @@ def test_handler_that_chains_to_an_earlier_run_does_not_raise_the_default(monkey
     signal.signal(signal.SIGTERM, signal.SIG_DFL)
     with listening(signal.SIGTERM, lambda *_: calls.append("first server")):
         displaced = signal.signal(signal.SIGTERM, chain)
+    signal.signal(signal.SIGTERM, chain)
     with listening(signal.SIGTERM, lambda *_: calls.append("second server")):
         signal.raise_signal(signal.SIGTERM)
         monkeypatch.setattr(signal, "raise_signal", calls.append)  # it would end the test's process
     assert calls == ["second server"]
+
+
+def test_handler_that_the_application_installs_ends_with_the_server():
+    before = signal.getsignal(signal.SIGTERM)
+    with listening(signal.SIGTERM, lambda *_: None):
+        signal.signal(signal.SIGTERM, lambda *_: None)
+    assert signal.getsignal(signal.SIGTERM) == before
