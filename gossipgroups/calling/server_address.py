@@ -14,8 +14,8 @@ from gossipgroups.protocol.groups.view import capabilities_of
 from gossipgroups.protocol.ids import Address, NodeId
 from gossipgroups.protocol.snapshot import Snapshot
 
-_NO_PORT = (None, 0, "0")
-"""A program may pass on the port that it gave to uvicorn, where 0 means any."""
+_NO_PORT = (None, "", 0, "0")
+"""A program may pass on the port that it gave to uvicorn, where 0 means any, or a blank variable."""
 
 
 def check_port(capabilities: dict[str, Any]) -> int | None:
@@ -57,6 +57,17 @@ def warn_if_unreachable(listeners: list[Any], published: Address, group: Name) -
             bound=bound_address(candidates[0]),
             address=published,
         )
+
+
+def warn_of_random_port(listener: Any, published: Address, group: Name) -> None:
+    """Warn of a given port that cannot have been mapped, because the kernel chose the server's own."""
+    logger.warning(
+        "the server of group %(group_id)r listens on a random port, %(bound)s, but members will call it at "
+        "%(address)s; omit port=, or give uvicorn the port to which that one is mapped",
+        group_id=group,
+        bound=bound_address(listener),
+        address=published,
+    )
 
 
 def warn_if_shared(snapshot: Snapshot, own_node: NodeId, published: Address, group: Name) -> None:

@@ -12,7 +12,13 @@ from gossipgroups.api.base import snapshot_of
 from gossipgroups.blocking import BlockingCoordinator, Request
 from gossipgroups.calling.advertising import START_CHECK_INTERVAL, advertised, wait_for_callers
 from gossipgroups.calling.choice import DRAINING, port_of
-from gossipgroups.calling.server_address import bound_address, check_port, warn_if_shared, warn_if_unreachable
+from gossipgroups.calling.server_address import (
+    bound_address,
+    check_port,
+    warn_if_shared,
+    warn_if_unreachable,
+    warn_of_random_port,
+)
 from gossipgroups.errors import CoordinatorClosed, GroupNotCreated, MemberNotJoined
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.registers import encode_capabilities
@@ -58,7 +64,7 @@ class ServerMember:
             encode_capabilities(_marked(self.capabilities, is_draining=True))
             self._may_drain = True
 
-    async def stay_joined(self, listeners: list[Any]) -> None:
+    async def stay_joined(self, listeners: list[Any], *, has_random_port: bool) -> None:
         """Be a member until this is cancelled, and then leave as `advertised` does."""
         with self._lock:
             self._is_draining = False
@@ -72,6 +78,8 @@ class ServerMember:
                 node = self._coordinator.node
                 address = Address(node.address.host, port)
                 warn_if_unreachable(listeners, address, self._group)
+                if has_random_port and port != bound_address(listeners[0]).port:
+                    warn_of_random_port(listeners[0], address, self._group)
                 if self._given_port is not None:
                     warn_if_shared(snapshot_of(self._coordinator), node.node_id, address, self._group)
                 await asyncio.Event().wait()

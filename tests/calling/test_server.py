@@ -568,6 +568,16 @@ async def test_mapped_port_that_leads_to_loopback_is_reported(world, caplog):
     assert re.search(r"listens on 127.0.0.1:80, but members will call it at \S+:18000", caplog.text)
 
 
+@pytest.mark.parametrize(
+    ("bound", "given", "is_reported"), [(0, 18000, True), (80, 18000, False), (0, "", False)]
+)
+@simulated
+async def test_port_that_cannot_be_mapped_is_reported(world, caplog, bound, given, is_reported):
+    world.serve("a", config={"port": bound}, port=given)
+    await trio.sleep(1)
+    assert ("listens on a random port" in caplog.text) == is_reported
+
+
 @pytest.mark.parametrize("port", [-1, 65536, "http", 80.5, True, [80]])
 def test_invalid_port_is_refused(port):
     with pytest.raises(InvalidValue, match="'port' must be a number from 1 to 65535"):
