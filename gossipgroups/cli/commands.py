@@ -388,7 +388,8 @@ def ask(  # noqa: PLR0913  (one per flag)
 @ask_option
 @node_options
 @as_json_option
-def check(selector: str | None, connection: Connection, as_json: bool) -> None:
+@click.option("--no-ports", is_flag=True, help="Do not connect to the ports that members publish.")
+def check(selector: str | None, connection: Connection, as_json: bool, no_ports: bool = False) -> None:
     """Diagnose problems with a node or cluster and suggest fixes.
 
     Takes the node's options or the application's gossip:// URL. Inspects this machine, the local node and the
@@ -401,7 +402,7 @@ def check(selector: str | None, connection: Connection, as_json: bool) -> None:
     """  # noqa: D301  (click needs the literal \b)
     from gossipgroups.cli.check.command import check  # noqa: PLC0415
 
-    run_async(lambda: check(connection, selector, as_json))
+    run_async(lambda: check(connection, selector, as_json, tests_ports=not no_ports))
 
 
 for _command in (plan, simulate, keygen, keys):

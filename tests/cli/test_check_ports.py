@@ -60,6 +60,15 @@ def test_open_port_gets_a_connection_without_data(coordinator):
     assert "the published ports of 1 of 1 member(s) accept connections" in found["text"]
 
 
+def test_no_ports_leaves_the_members_servers_alone(coordinator):
+    with socket.create_server(LOOPBACK) as listener:
+        publish(coordinator, "alpha", {"port": listener.getsockname()[1]})
+        assert not any("published port" in text for text in check("--no-ports")["text"])
+        listener.setblocking(False)
+        with pytest.raises(BlockingIOError):
+            listener.accept()
+
+
 def test_open_port_whose_calls_fail_gets_a_note(coordinator):
     with socket.create_server(LOOPBACK) as listener:
         publish(coordinator, "alpha", {"port": listener.getsockname()[1]})

@@ -110,12 +110,14 @@ class _Survey:
         return self.node is not None and self.node.knows(address, self.start.key_ids)
 
 
-async def check(connection: Connection, selector: str | None, as_json: bool) -> int:
+async def check(
+    connection: Connection, selector: str | None, as_json: bool, *, tests_ports: bool = True
+) -> int:
     """Print the findings and return the exit status, which is 1 if any finding is an error."""
     clocks = Clocks()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(clocks.watch)
-        found = await diagnose(connection, selector)
+        found = await diagnose(connection, selector, tests_ports=tests_ports)
         nursery.cancel_scope.cancel()
     found += diagnose_machine(read_machine(clocks))
     findings = sorted(dict.fromkeys(found), key=lambda finding: list(Level).index(finding.level))
@@ -128,7 +130,9 @@ async def check(connection: Connection, selector: str | None, as_json: bool) -> 
     return 0 if is_healthy else 1
 
 
-async def diagnose(connection: Connection, selector: str | None) -> list[Finding]:
+async def diagnose(
+    connection: Connection, selector: str | None, *, tests_ports: bool = True
+) -> list[Finding]:
     """Run the node and network checks. Raises `GossipError` for invalid options."""
     running, silent = await trio.to_thread.run_sync(find_nodes)
     if connection.seeds is None:
@@ -154,7 +158,8 @@ async def diagnose(connection: Connection, selector: str | None) -> list[Finding
     findings += diagnose_start(survey.start, node)
     findings += _diagnose_own_address(survey)
     findings += _diagnose_peers(survey)
-    findings += await _diagnose_cluster(survey, [candidate.state for candidate in candidates])
+    local_states = [candidate.state for candidate in candidates]
+    findings += await _diagnose_cluster(survey, local_states, tests_ports=tests_ports)
     return findings
 
 
@@ -404,7 +409,9 @@ def _diagnose_peers(survey: _Survey) -> Iterator[Finding]:
             yield from diagnose_lost(name, contacts[address], settings, is_known=survey.is_known(address))
 
 
-async def _diagnose_cluster(survey: _Survey, local_states: list[Fields]) -> list[Finding]:
+async def _diagnose_cluster(
+    survey: _Survey, local_states: list[Fields], *, tests_ports: bool
+) -> list[Finding]:
     """Fetch the cluster's state from the seeds that replied, and test the TCP ports that it names."""
     connection, node, bound = survey.connection, survey.node, survey.bound
     seeds = survey.start.addresses()
@@ -421,7 +428,7 @@ async def _diagnose_cluster(survey: _Survey, local_states: list[Fields]) -> list
     peers = choose_listeners(snapshots, node)
     outcomes = await try_listeners(bound._replace(port=0), peers, connection.cluster, survey.ring)
     findings += diagnose_listeners(outcomes)
-    if snapshots and (ports := find_published_ports(snapshots[0], local_states)):
+    if tests_ports and snapshots and (ports := find_published_ports(snapshots[0], local_states)):
         reached = await try_ports(bound._replace(port=0), ports, connection.cluster, survey.ring)
         findings += diagnose_ports(ports, reached)
     detected_address = survey.advertised if connection.advertise is None else None
