@@ -18,7 +18,7 @@ print(json.dumps(dataclasses.asdict(pickle.loads(bytes.fromhex(sys.argv[1])))))
 
 
 def config_from(commit):
-    return pickle.loads(bytes.fromhex(Release.from_git(commit).run("-c", DUMP)))
+    return pickle.loads(bytes.fromhex(Release.from_git(commit).run("-c", DUMP)))  # noqa: S301
 
 
 @pytest.mark.parametrize("commit", oldest_and_newest_in_ci(SINCE_0_3))
