@@ -1,7 +1,8 @@
 """The simplifications that are tried on a failing schedule, in order. `shrinking.py` has hypothesis try them.
 
-Steps are removed first, in halves, then quarters and so on. A removal leaves the other steps at their times,
-because a failure often depends on the phase of the program's timers. The waits are shortened afterwards.
+A single crash is tried first, because it exposes many bugs and leaves nothing to simplify. Steps are then
+removed, in halves, then quarters and so on. A removal leaves the other steps at their times, because a
+failure often depends on the phase of the program's timers. The waits are shortened afterwards.
 """
 
 from __future__ import annotations
@@ -83,6 +84,10 @@ Edit = Callable[[Draft], Draft]
 def edits_of(draft: Draft, faults: Collection[type[Step]], targets: Sequence[str]) -> Iterator[Edit]:
     """Yield the edits of a new draft, which keep to these types of fault and to the hosts that may fail."""
     targets = list(dict.fromkeys(targets))
+    if Crash in faults:
+        yield partial(_reduce_to, Crash(targets[0]))
+        for host in targets[:LOST_MACHINES]:
+            yield partial(_reduce_to, Crash(host, silent=True))
     for block in _blocks(len(draft.steps)):
         yield partial(_remove_steps, block)
     yield partial(replace, seed=0)
@@ -93,11 +98,10 @@ def edits_of(draft: Draft, faults: Collection[type[Step]], targets: Sequence[str
         for digits in ROUND_DIGITS:
             yield partial(_change_wait, position, partial(_truncate, digits))
     for position, step in enumerate(draft.steps):
-        if (milder := _milder_form(step)) is not None:
-            yield partial(_replace_step, position, milder)
+        may_become_a_lost_machine = position == 0
+        if may_become_a_lost_machine or _milder_form(step) is not None:
+            yield partial(_make_milder, position)
     yield partial(_use_first_hosts, targets)
-    for host in targets[:LOST_MACHINES] if Crash in faults else ():
-        yield partial(_reduce_to, Crash(host, silent=True))
 
 
 def _blocks(count: int) -> list[range]:
@@ -149,11 +153,11 @@ def _milder_form(step: Step | None) -> Step | None:
     return None
 
 
-def _replace_step(position: int, step: Step, draft: Draft) -> Draft:
-    if draft.steps[position] is None:
+def _make_milder(position: int, draft: Draft) -> Draft:
+    if (milder := _milder_form(draft.steps[position])) is None:
         return draft
     steps = list(draft.steps)
-    steps[position] = step
+    steps[position] = milder
     return Draft(tuple(steps), draft.waits, draft.seed)
 
 
@@ -161,7 +165,10 @@ def _reduce_to(step: Step, draft: Draft) -> Draft:
     steps = [kept for kept in draft.steps if kept is not None]
     waits = [seconds for seconds in draft.waits if seconds]
     length = len(steps) + len(waits)
-    return Draft((step,), (0.0, 0.0), 0) if length > 1 else draft
+    if length <= 1:
+        return draft
+    removed = (None,) * (len(draft.steps) - 1)
+    return Draft((step, *removed), (0.0,) * len(draft.waits), seed=0)
 
 
 def _use_first_hosts(targets: Sequence[str], draft: Draft) -> Draft:

@@ -92,6 +92,14 @@ def test_failure_shrinks_to_the_steps_that_matter_in_few_plays(fails, number):
     assert {schedule.seed for schedule in others} == {others[0].seed, 0}
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("number", range(2))
+def test_failure_that_any_exit_causes_shrinks_to_the_same_crash_at_once(number):
+    played = shrink(schedules(HOSTS), has(Crash | Stop), number)
+    assert played[-1] == Schedule(HOSTS, (Crash("alpha"),))
+    assert len(played) <= 10
+
+
 def test_seed_stays_if_the_failure_needs_it():
     first, *_, smallest = shrink(schedules(HOSTS, most=1), lambda schedule: schedule.seed > 100)
     assert smallest == Schedule(HOSTS, (), first.seed)
