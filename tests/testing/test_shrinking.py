@@ -50,20 +50,22 @@ def has(kind):
 def stops_during_its_start(schedule):
     steps = timed(schedule)
     return any(
-        isinstance(start, Start) and stop == Stop(start.host) and 0.25 < later - time < 0.55
+        isinstance(start, Start) and stop == Stop(start.host) and 0.25 <= round(later - time, 4) < 0.55
         for time, start in steps
         for later, stop in steps
     )
 
 
 def crashes_in_one_phase(schedule):
-    return any(isinstance(step, Crash) and 3.15 < time % 4.2 < 3.45 for time, step in timed(schedule))
+    return any(
+        isinstance(step, Crash) and 3.15 <= round(time % 4.2, 4) < 3.45 for time, step in timed(schedule)
+    )
 
 
 def has_a_long_partition(schedule):
     steps = timed(Schedule(HOSTS, (*schedule.steps, None)))
     end, _ = steps[-1]
-    return any(isinstance(step, Partition) and end - time > 4 for time, step in steps)
+    return any(isinstance(step, Partition) and round(end - time, 4) >= 5 for time, step in steps)
 
 
 BUGS = {
