@@ -15,6 +15,7 @@ from gossipgroups.protocol.wire.messages import MAX_MESSAGE
 from gossipgroups.runtime.calls import Operation, Query
 from gossipgroups.testing import Constant, Line, Schedule
 from sims.harness.coordinators import open_coordinators
+from tests.tiers import defer
 
 
 @asynccontextmanager
@@ -258,8 +259,8 @@ async def test_hosted_members_neither_own_jobs_nor_delay_a_takeover(autojump_clo
         assert sorted(owners.values()) == list("aaabbb")
 
 
-@pytest.mark.extended
-@pytest.mark.parametrize("delay", [0.0, 0.1])
+@pytest.mark.long
+@pytest.mark.parametrize("delay", defer([0.0, 0.1], to="extended", keep=[0.0]))
 async def test_thousands_of_joins_hardly_delay_a_takeover(autojump_clock, delay):
     async def takeover(joins):
         async def job(name):

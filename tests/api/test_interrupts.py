@@ -150,7 +150,7 @@ def test_exception_at_any_line_of_start_or_stop(run, polled, check_cleanup):
         wait_until(coordinator.run_callbacks if polled else lambda: events)
 
 
-@pytest.mark.extended
+@pytest.mark.long
 def test_signal_handler_calls_stop_at_any_line_of_start_or_stop(check_cleanup):
     coordinator = make_coordinator()
 

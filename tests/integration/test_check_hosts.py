@@ -1,5 +1,7 @@
 """Reproduces each fault that `gossipgroups check` diagnoses, using network namespaces as hosts.
 
+CI runs one case of each diagnosis that depends on the kernel. tests/cli has cheaper tests of the others.
+
 If namespaces are unavailable, these tests are skipped, or fail with GOSSIPGROUPS_NETWORKS=required.
 """
 
@@ -20,8 +22,7 @@ from tests.support.hosts import PROGRAM, Host, Lab
 from tests.support.local_socket import wait_for_local_socket
 from tests.support.process import Process, spawned
 from tests.support.waiting import wait_until
-
-pytestmark = pytest.mark.extended  # CI runs tests/cli/test_check.py
+from tests.tiers import defer
 
 SEED = ("--seeds", "10.5.0.1:7946")
 BIND = ("--bind", "0.0.0.0:7946")
@@ -61,13 +62,14 @@ def two_hosts(lab: Lab, *options: str) -> tuple[Host, Host]:
     return one, other
 
 
+@pytest.mark.extended
 def test_healthy_cluster_passes(lab: Lab, keys: tuple[str, str]) -> None:
     one, other = two_hosts(lab, "--keys", keys[0])
     assert not check(other, *SEED, *BIND, "--keys", keys[0])
     assert not check(one)
 
 
-@pytest.mark.parametrize("where", [0, 1])
+@pytest.mark.parametrize("where", defer([0, 1], to="extended", keep=[0]))
 def test_dropping_firewall_is_detected(lab: Lab, where: int) -> None:
     hosts = two_hosts(lab)
     hosts[where].nft(DROP_ALL.format("input"))
@@ -92,6 +94,7 @@ with gossipgroups.get_coordinator("gossip://10.5.0.1:7946", "host") as coordinat
 """
 
 
+@pytest.mark.extended
 def test_each_of_300_members_behind_a_firewall_is_named(lab, tmp_path):
     one, other = two_hosts(lab)
     one.nft("add table inet t\nadd chain inet t in { type filter hook input priority 0; }")
@@ -117,6 +120,7 @@ def test_rejecting_firewall_is_located(lab: Lab) -> None:
     assert "rejects the datagrams at 10.5.0.1" in check(other, *SEED)["firewall"]
 
 
+@pytest.mark.extended
 def test_wrong_missing_and_unexpected_keys_are_detected(lab: Lab, keys: tuple[str, str]) -> None:
     one, other = two_hosts(lab, "--keys", keys[0])
     assert "lacks the key(s)" in check(other, *SEED, "--keys", keys[1])["keys"]
@@ -127,6 +131,7 @@ def test_wrong_missing_and_unexpected_keys_are_detected(lab: Lab, keys: tuple[st
     assert "has no keys" in check(other, *options)["keys"]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("has_keys", [False, True])
 def test_wrong_cluster_name_is_detected(lab: Lab, keys: tuple[str, str], has_keys: bool) -> None:
     options = ("--keys", keys[0]) if has_keys else ()
@@ -135,18 +140,21 @@ def test_wrong_cluster_name_is_detected(lab: Lab, keys: tuple[str, str], has_key
     assert "10.5.0.2" in check(one, level="note")["cluster"]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("address", ["10.5.0.2:9", "10.5.0.1:7946", "10.5.0.77:7946"])
 def test_wrong_advertise_option_is_detected(lab: Lab, address: str) -> None:
     _, other = two_hosts(lab)
     assert list(check(other, *SEED, *BIND, "--advertise", address)) == ["advertise"]
 
 
+@pytest.mark.extended
 def test_running_node_with_wrong_advertised_address_is_detected(lab: Lab) -> None:
     _, other = two_hosts(lab)
     start(lab, other, *BIND, *SEED, "--advertise", "10.5.0.2:9")
     assert "10.5.0.2:9" in check(other)["advertise"]
 
 
+@pytest.mark.extended
 def test_forwarded_port_passes(lab: Lab) -> None:
     _, other = two_hosts(lab)
     other.nft(
@@ -157,6 +165,7 @@ def test_forwarded_port_passes(lab: Lab) -> None:
     assert not check(other, *SEED, *BIND, "--advertise", "10.5.0.2:17946")
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("hairpin", [True, False])
 def test_container_behind_nat_requires_advertise(lab: Lab, hairpin: bool) -> None:
     """The container is on a Docker-style bridge network, which other hosts cannot reach."""
@@ -201,7 +210,7 @@ def test_small_local_mtu_is_detected(lab: Lab) -> None:
     assert "only 1000" in found["mtu"]
 
 
-@pytest.mark.parametrize("drops_fragments", [False, True])
+@pytest.mark.parametrize("drops_fragments", defer([False, True], to="extended", keep=[False]))
 def test_path_mtu_black_hole_is_detected(lab: Lab, drops_fragments: bool) -> None:
     one, router, other = lab.host(), lab.host(), lab.host()
     lab.cable(one, "eth0", router, "one")
@@ -245,6 +254,7 @@ def test_unusable_bind_addresses_are_detected(lab: Lab) -> None:
     assert "only this machine" in check(other, *SEED, "--bind", "127.0.0.1:7946")["bind"]
 
 
+@pytest.mark.extended
 def test_stopped_member_is_reported_until_it_resumes(lab: Lab) -> None:
     one, other = two_hosts(lab)
     member = start(lab, other, "--member-id", "two", *BIND, *SEED)
@@ -260,6 +270,7 @@ def test_stopped_member_is_reported_until_it_resumes(lab: Lab) -> None:
     wait_until(lambda: not found(), found)
 
 
+@pytest.mark.extended
 def test_firewall_between_running_node_and_seed_is_detected(lab: Lab) -> None:
     _, other = two_hosts(lab)
     start(lab, other, "--member-id", "two", *BIND, *SEED)
@@ -268,6 +279,7 @@ def test_firewall_between_running_node_and_seed_is_detected(lab: Lab) -> None:
     assert "a firewall drops UDP" in check(other)["hangs"]
 
 
+@pytest.mark.extended
 def test_partition_between_seeds_is_detected(lab: Lab) -> None:
     one, two, other = lab.hosts(3, "10.5.0.{}/24")
     two.nft("add table inet t\nadd chain inet t in { type filter hook input priority 0; }")
@@ -283,7 +295,10 @@ def test_strict_icmp_rate_limit_is_noted(lab: Lab) -> None:
     assert "only every 60 s" in check(host, "--cluster", "c", level="note")["icmp"]
 
 
-@pytest.mark.parametrize(("rule", "loss"), [("numgen inc mod 2 0", "50%"), ("quota over 100 bytes", "100%")])
+@pytest.mark.parametrize(
+    ("rule", "loss"),
+    [("numgen inc mod 2 0", "50%"), pytest.param("quota over 100 bytes", "100%", marks=pytest.mark.extended)],
+)
 def test_packet_loss_is_measured(lab: Lab, rule: str, loss: str) -> None:
     one, other = two_hosts(lab)
     one.nft("add table inet t\nadd chain inet t in { type filter hook input priority 0; }")
@@ -291,6 +306,7 @@ def test_packet_loss_is_measured(lab: Lab, rule: str, loss: str) -> None:
     assert loss in check(other, *SEED)["loss"]
 
 
+@pytest.mark.extended
 def test_peer_that_only_udp_reaches_is_named(lab: Lab) -> None:
     """The check runs on the only seed. Every node binds a second address, which alone the peer admits."""
     seed, peer = lab.hosts(2, "10.5.0.{}/24", "10.5.0.1{}/24")

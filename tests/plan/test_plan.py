@@ -49,7 +49,7 @@ def rates_of(prediction: Plan) -> list[tuple[float, float]]:
     return [(value.datagrams, value.bytes) for value in rates]
 
 
-@pytest.mark.extended
+@pytest.mark.long
 @settings(deadline=None, max_examples=12)
 @given(presets, sizes, losses)
 def test_predictions_are_positive_and_quantiles_ordered(preset: str, nodes: int, loss: float) -> None:
@@ -64,7 +64,7 @@ def test_predictions_are_positive_and_quantiles_ordered(preset: str, nodes: int,
     assert config.probe_timeout_min <= prediction.ack_wait <= config.probe_timeout
 
 
-@pytest.mark.extended
+@pytest.mark.long
 @settings(deadline=None, max_examples=10)
 @given(presets, sizes, st.tuples(losses, losses).map(sorted))
 def test_packet_loss_never_improves_predictions(preset: str, nodes: int, pair: list[float]) -> None:
@@ -93,7 +93,7 @@ def test_latency_and_cost_grow_with_cluster_size(preset: str, loss: float) -> No
         assert smaller.memory < larger.memory
 
 
-@pytest.mark.extended
+@pytest.mark.long
 @pytest.mark.usefixtures("untraced_test")
 def test_config_fields_have_the_expected_effects() -> None:
     baseline = planned("lan", 32, 0.05)

@@ -8,6 +8,7 @@ from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.wire.outbox import Outbox
 from tests.jobs.rules.mutation import mutate
 from tests.support.key_states import PLANS, reachable_scenarios, scenario_of, violations
+from tests.tiers import defer
 
 EXAMPLES = [
     ("rotate", "o no no", "stay", "n"),
@@ -46,9 +47,9 @@ def test_every_state_meets_the_specification(plan, size):
     assert violations_by_scenario(reachable_scenarios(plan, size)) == {}
 
 
-@pytest.mark.extended
-@pytest.mark.parametrize("plan", PLANS)
-@pytest.mark.parametrize("size", [2, 3])
+@pytest.mark.long
+@pytest.mark.parametrize("plan", defer(PLANS, to="extended", keep=["rotate"]))
+@pytest.mark.parametrize("size", defer([2, 3], to="extended", keep=[2]))
 @pytest.mark.parametrize("option", ["restarts", "has_sole_seed"])
 def test_every_state_meets_the_specification_in_other_deployments(plan, size, option):
     assert violations_by_scenario(reachable_scenarios(plan, size), **{option: True}) == {}

@@ -139,8 +139,9 @@ def test_path_must_deliver_two_full_datagrams(line, is_repaired, is_start, monke
 
 
 @pytest.mark.long
-@pytest.mark.extended
-@pytest.mark.parametrize("old_nodes", [(), (1,)], ids=["upgraded", "0.9.0"])
+@pytest.mark.parametrize(
+    "old_nodes", [(), pytest.param((1,), marks=pytest.mark.extended)], ids=["upgraded", "0.9.0"]
+)
 def test_large_start_behind_a_short_queue_stalls_if_the_new_process_runs_0_9_0(old_nodes):
     """It ignores the seed's hashes until an ack gets through, which the queue always drops."""
     case = Case(

@@ -170,7 +170,7 @@ def test_too_few_members_leave_shards_idle_until_the_end() -> None:
     assert max(map(len, text.splitlines())) <= 80
 
 
-@pytest.mark.extended
+@pytest.mark.long
 @without_shift()
 def test_runs_are_pooled_identically_by_worker_processes() -> None:
     flags = f"--nodes 3 --kill 1@1s --duration 3s --program {AGENTS}:in_threads --runs 2"

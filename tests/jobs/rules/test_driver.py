@@ -107,7 +107,7 @@ async def rule_steps(monkeypatch, members, keys, shards=None):
     return steps[:3]
 
 
-@pytest.mark.extended
+@pytest.mark.long
 @pytest.mark.usefixtures("untraced_test")
 async def test_work_grows_linearly_with_the_keys(network, autojump_clock, monkeypatch):
     few, many = [await rule_steps(monkeypatch, 4, keys) for keys in (15, 150)]
@@ -143,7 +143,7 @@ async def takeover_ratio(seed):
         return (runs[-1].started - crashed_at) / (max(leaves) - crashed_at)
 
 
-@pytest.mark.extended
+@pytest.mark.long
 @pytest.mark.usefixtures("untraced_test")
 async def test_takeover_typically_takes_less_than_three_leave_latencies(autojump_clock):
     assert median([await takeover_ratio(seed) for seed in range(5)]) < 3

@@ -35,7 +35,7 @@ def test_host_is_assumed_to_rate_limit_after_a_burst_of_icmp_errors() -> None:
     assert not hosts.may_withhold("10.0.0.1", REPORT_LIFETIME)
 
 
-@pytest.mark.extended
+@pytest.mark.long
 @pytest.mark.usefixtures("untraced_test")
 def test_multi_node_crash_is_usually_detected_within_two_seconds() -> None:
     """The kernel's limit on ICMP errors costs one run in twelve up to two more probe periods."""

@@ -315,7 +315,7 @@ class TestClusters:
 
         assert median(map(detection, range(3))) < 3
 
-    @pytest.mark.extended
+    @pytest.mark.long
     def test_ack_at_a_single_node_reaches_all_in_time(self):
         """An ordinary rumour would miss one of nine nodes in about a twentieth of these runs."""
         for seed in range(60):
