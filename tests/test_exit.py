@@ -122,6 +122,7 @@ def test_coordinator_without_jobs_leaves(peer):
     assert peer.reason() == "left"
 
 
+@pytest.mark.long
 def test_hung_callback_does_not_hang_the_exit(peer):
     program = """
         def hang(event):
@@ -136,6 +137,7 @@ def test_hung_callback_does_not_hang_the_exit(peer):
     assert (process.returncode, peer.reason()) == (0, "left")
 
 
+@pytest.mark.long
 def test_exit_code_and_traceback_are_kept(peer):
     process = peer.start("start(plain_job); 1 / 0")
     output, errors = process.communicate(timeout=LIMIT)
@@ -144,6 +146,7 @@ def test_exit_code_and_traceback_are_kept(peer):
     assert peer.reason() == "left"
 
 
+@pytest.mark.long
 def test_exit_is_silent_when_no_thread_can_remove_the_directory_entry(peer):
     program = """
         member()
@@ -173,6 +176,7 @@ def test_job_is_drained_after_the_last_non_daemon_thread(peer, job, has_server):
     assert peer.reason() == "left"
 
 
+@pytest.mark.long
 def test_non_daemon_thread_may_wait_for_the_main_thread(peer):
     output = peer.run("""
         start(plain_job)
@@ -228,6 +232,7 @@ def test_coordinators_drain_concurrently(peer):
     assert (peer.reason("a"), peer.reason("b")) == ("left", "left")
 
 
+@pytest.mark.long
 def test_named_keys_are_drained(peer):
     output = peer.run("""
         import gossipgroups
@@ -239,12 +244,14 @@ def test_named_keys_are_drained(peer):
     assert (output, peer.reason()) == (["cleaned up"] * 3, "left")
 
 
+@pytest.mark.long
 def test_hung_job_delays_the_exit_only_by_the_drain_timeout(peer):
     program = "start(hung_job, member(options='&drain_timeout=0.2'))"
     peer.run(program, warning="is stopping before 1 job(s) have ended")
     assert peer.reason() == "left"
 
 
+@pytest.mark.long
 def test_member_leaves_although_python_waits_for_a_hung_pool(peer):
     process = peer.start("""
         from concurrent.futures import ThreadPoolExecutor
@@ -255,6 +262,7 @@ def test_member_leaves_although_python_waits_for_a_hung_pool(peer):
     assert process.poll() is None
 
 
+@pytest.mark.long
 def test_ctrl_c_ends_the_drain_but_not_the_other_exit_handlers(peer):
     process = peer.start("""
         import signal
@@ -299,6 +307,7 @@ def test_atexit_handler_can_still_use_the_coordinator(peer, is_first, last_call)
     assert peer.reason() == "left"
 
 
+@pytest.mark.long
 def test_finalisers_and_daemon_threads_see_no_errors(peer):
     output = peer.run("""
         class Owner:
@@ -433,6 +442,7 @@ def test_exit_does_not_wait_for_a_job_whose_loop_has_stopped(peer, end):
     assert peer.reason() == "left"
 
 
+@pytest.mark.long
 @needs_fork
 @pytest.mark.skipif((3, 12) <= sys.version_info < (3, 12, 3), reason="refuses threads after the main one")
 @pytest.mark.parametrize(("in_worker", "in_executor"), [(False, False), (True, False), (True, True)])
@@ -460,6 +470,7 @@ def test_first_coordinator_may_start_after_the_main_thread_has_ended(peer, in_wo
     assert peer.reason() == "left"
 
 
+@pytest.mark.long
 @needs_fork
 def test_fork_hook_of_the_program_may_start_a_coordinator(peer):
     """The library's own hooks must run first, which is why it registers them on import."""
@@ -477,6 +488,7 @@ def test_fork_hook_of_the_program_may_start_a_coordinator(peer):
     assert peer.reason("child") == "left"
 
 
+@pytest.mark.long
 def test_missing_private_name_degrades_with_a_warning(peer):
     program = """
         shut_down = vars(threading).pop("_shutdown")

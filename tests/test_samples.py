@@ -2,10 +2,15 @@
 
 import pytest
 
+from tests.docs import config_table
 from tests.samples import COMMAND, STORED
+from tests.tiers import defer
+from tests.traces import runner
+
+CHEAP = [*runner.SCENARIOS, config_table.PAGE]
 
 
-@pytest.mark.parametrize("path", STORED, ids=lambda path: path.name)
+@pytest.mark.parametrize("path", defer(STORED, to="long", keep=CHEAP), ids=lambda path: path.name)
 @pytest.mark.stored_output
 def test_stored_output_is_current(path):
     text = path.read_text("utf-8")

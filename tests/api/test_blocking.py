@@ -456,6 +456,7 @@ with gg.get_coordinator("gossip:///closed-too?preset=local", "again") as again:
 """
 
 
+@pytest.mark.long
 def test_new_coordinator_starts_after_all_descriptors_are_closed() -> None:
     done = subprocess.run(
         [sys.executable, "-c", DESCRIPTORS], capture_output=True, text=True, timeout=LIMIT, check=False

@@ -34,6 +34,7 @@ async def host_many(coordinator, count, prefix="m"):
             )
 
 
+@pytest.mark.long
 async def test_block_that_is_cancelled_during_its_join_leaves_no_member(autojump_clock):
     async with cluster("ab") as (_, _, a, b):
         for step in range(8):

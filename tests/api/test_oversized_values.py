@@ -57,6 +57,7 @@ def assert_refused_cheaply(call, value):
     assert len(str(caught.value)) < 400
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", HUGE)
 def test_huge_capabilities_are_refused_without_expansion(kind):
     assert_refused_cheaply(encode_capabilities, HUGE[kind]())
@@ -102,6 +103,7 @@ def test_capabilities_are_accepted_iff_their_encoding_fits(value):
         assert MAX_CAPABILITIES < caught.value.size <= len(packed)
 
 
+@pytest.mark.long
 def test_node_command_continues_after_oversized_capabilities():
     values = ["9" * 5000, "9" * 4000, "[" * 5000 + "]" * 5000, json.dumps("x" * 20_000), "1"]
     process = subprocess.run(

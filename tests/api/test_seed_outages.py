@@ -98,6 +98,7 @@ async def test_moved_seed_does_not_double_the_job_after_a_long_outage(autojump_c
         assert (site.ready, site.starts) == ({"a", "b"}, ["a"])
 
 
+@pytest.mark.long
 async def test_waiting_worker_does_not_complete_the_joins_of_others(autojump_clock):
     async def join_through_a():
         async with gg.open_coordinator("c", seeds=["a"], join_timeout=30):
@@ -114,6 +115,7 @@ async def test_waiting_worker_does_not_complete_the_joins_of_others(autojump_clo
         assert (site.ready, len(site.starts)) == ({"a", "b"}, 1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("before", [(), ("10.9.9.9",)], ids=["no record", "stale record"])
 @pytest.mark.parametrize("after", ["seed", "a"])
 async def test_worker_follows_a_name_that_resolves_late(autojump_clock, before, after):
@@ -239,6 +241,7 @@ async def test_start_ends_once_it_has_the_state_even_if_the_digests_never_match(
         assert site.starts == ["a"]
 
 
+@pytest.mark.long
 async def test_download_resumes_when_large_datagrams_arrive_again(autojump_clock):
     async with open_site() as site, gg.open_coordinator("seed", bind="seed:7946", seeds=()) as seed:
         await seed.join_group("large", bytes(500), create=True)

@@ -95,6 +95,7 @@ async def test_seed_starts_alone_if_its_peers_vanish_during_the_download(hears_s
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.long
 async def test_start_gets_past_two_near_seeds_whose_large_datagrams_are_lost(autojump_clock):
     async with data_centre(150, 400) as (hosts, _):
         hosts.network.egress.update(a=Line(mtu=500), b=Line(mtu=500), c=Line(latency=Constant(0.01)))

@@ -1,5 +1,6 @@
 """A watch begins with a snapshot that is ahead of the reports, and still ends up with the reported view."""
 
+import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
@@ -60,6 +61,7 @@ STEPS = st.lists(
 )
 
 
+@pytest.mark.long
 @settings(max_examples=300)
 @given(STEPS, st.booleans())
 @example([(1, 0), "report", (1, 1), "watch", (1, 0)], False)
@@ -92,6 +94,7 @@ def test_stream_reports_the_leave_of_a_visible_predecessor_that_is_believed_aliv
     assert [getattr(event, "capabilities", "left") for event in events] == [[1, 0], "left", [2, 0]]
 
 
+@pytest.mark.long
 @settings(max_examples=300)
 @given(st.lists(st.sampled_from(["watch", "report", "move", "restart", "leave"]), max_size=12))
 @example(["move", "leave", "watch"])

@@ -79,6 +79,7 @@ async def test_key_waits_for_its_owners_connection_unless_that_fails(world, back
     assert "member 'z' of group 'agents' at 10.0.0.2:3 failed: ConnectionRefusedError" in caplog.text
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("errors", [OSError, [OSError], lambda error: isinstance(error, OSError)])
 @simulated
 async def test_only_errors_replace_the_connection_and_repeat_the_call(world, errors):

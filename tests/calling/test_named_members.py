@@ -47,6 +47,7 @@ async def test_request_waits_for_a_named_member_that_is_not_yet_known(world, bac
     assert await world.call(program, backend) == "b"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("departure", ["stop", "crash", "leave of a hosted member"])
 @simulated
 async def test_request_fails_at_once_if_its_member_has_gone_even_if_this_client_never_saw_it(
@@ -104,6 +105,7 @@ async def test_request_for_a_lost_machine_fails_when_that_can_no_longer_return(w
     await world.call(program)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "cause"),
     [("typo", "no such member is known"), ("b", "'where' rejects"), ("c", "no valid 'port'")],

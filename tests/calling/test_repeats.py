@@ -36,6 +36,7 @@ def test_connect_error_is_judged_by_its_cause(cause, is_unsent, link):
     assert shows_failed_connect(error, "POST") is is_unsent
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("error_class", [httpx2.ConnectError, httpx2.ConnectTimeout])
 @pytest.mark.parametrize(("method", "deliveries"), [("POST", 1), ("GET", 3)])
 @simulated

@@ -206,6 +206,7 @@ async def test_tls_stream_that_is_closing_before_the_stop_does_not_delay_the_exi
     await world.call(frozen_client)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("path", "duration"), [("/", 1), ("/slow", 6)], ids=["idle", "in use"])
 @simulated
 async def test_pooled_tls_connection_does_not_delay_the_exit(world, certificate, caplog, path, duration):
@@ -224,6 +225,7 @@ async def test_pooled_tls_connection_does_not_delay_the_exit(world, certificate,
     assert "still has" not in caplog.text
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("stays_open", [False, True])
 @simulated
 async def test_unread_tls_websocket_does_not_delay_the_exit(world, certificate, stays_open):

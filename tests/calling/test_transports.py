@@ -60,6 +60,7 @@ def session_client(coordinator, unreachable):
     return client_of(httpx2, coordinator, 5, transport=httpx2.MockTransport(answer))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_draining", [False, True])
 @simulated
 async def test_mcp_session_survives_connections_that_time_out(world, is_draining):
@@ -120,6 +121,7 @@ async def test_member_whose_connections_take_long_is_not_avoided_for_ever(world)
     assert set((await world.call(program))[-4:]) == {"a", "b"}
 
 
+@pytest.mark.long
 @simulated
 async def test_failing_member_is_avoided_reported_and_used_again(world, caplog):
     async def program(coordinator):
@@ -163,6 +165,7 @@ async def test_member_that_hangs_is_avoided_by_a_caller_that_cancels(world):
     assert await world.call(program) == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("headers", "calls_to_b"), [({}, 1), ({"mcp-session-id": "unknown"}, 6)])
 @simulated
 async def test_silence_after_the_headers_is_a_failure_except_in_a_sessions_stream(world, headers, calls_to_b):

@@ -107,6 +107,7 @@ def test_text_output_lists_errors_first() -> None:
     assert any(line.startswith("ok     ") for line in lines)
 
 
+@pytest.mark.long
 def test_missing_local_node_is_reported() -> None:
     assert check()["wrong"] == ["nobody"]
     with node("one", "--cluster", "prod") as one:
@@ -118,6 +119,7 @@ def test_missing_local_node_is_reported() -> None:
         one.stop()
 
 
+@pytest.mark.long
 def test_unwritable_per_user_directory_is_reported() -> None:
     command = (
         f"ulimit -f 0; exec {sys.executable} -m gossipgroups.cli check --json"  # as if the disk were full
@@ -168,6 +170,7 @@ def test_node_that_missed_a_rotation_is_not_reported_as_hung(keys: Path, tmp_pat
         one.stop()
 
 
+@pytest.mark.long
 def test_node_started_without_keys_is_reported(keys: Path) -> None:
     with node("one") as one:
         ready(one)

@@ -106,6 +106,7 @@ def test_port_of_a_node_that_does_not_answer_gets_no_connection(udp_port, autoju
     assert "'forged' were not tested" in finding.text
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("size", "descriptors", "tested"), [(300, 1024, 300), (300, 256, 300), (5000, 256, 384)]
 )

@@ -79,6 +79,7 @@ def run_code(code: str) -> subprocess.CompletedProcess[str]:
     )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("module", "arguments"), [("click", ["node"]), ("rich", ["demo"])])
 def test_missing_cli_extra_prints_install_command(module: str, arguments: list[str]) -> None:
     code = (
@@ -280,6 +281,7 @@ capabilities = st.recursive(
 )
 
 
+@pytest.mark.long
 @given(capabilities)
 def test_capabilities_serialise_to_strict_json(value: object) -> None:
     json.dumps(plain(value), allow_nan=False)
@@ -473,6 +475,7 @@ def test_second_signal_does_not_interrupt_graceful_leave(number: int) -> None:
             assert [json.loads(line)["event"] for line in rest.splitlines()][-1] == "Stopped"
 
 
+@pytest.mark.long
 def test_duplicate_group_option_joins_and_prints_once() -> None:
     twice = ("--group", "g", "--group", "g", "--watch", "g", "--watch", "g")
     with running("node", "--json", "--alone", "--member-id", "m", *twice) as node:
@@ -504,6 +507,7 @@ def test_stdin_option_rejects_closed_standard_input() -> None:
     assert "standard input is closed" in result.stderr
 
 
+@pytest.mark.long
 def test_node_runs_stdin_operations_and_exits_at_eof() -> None:
     with running("node", "--json", "--alone", "--stdin", "--member-id", "m", "--watch", "g") as node:
         node.event("Started")
@@ -593,6 +597,7 @@ def test_full_nonblocking_stdout_loses_no_lines() -> None:
         assert node.wait(SECONDS) == 0
 
 
+@pytest.mark.long
 def test_node_runs_with_closed_stdout() -> None:
     script = "import os, sys; os.close(1); os.execv(sys.executable, [sys.executable, *sys.argv[1:]])"
     arguments = [sys.executable, "-c", script, "-m", "gossipgroups.cli", "node", "--alone", "--stdin"]
@@ -611,6 +616,7 @@ def test_query_fails_when_no_node_is_found() -> None:
 # The demo.
 
 
+@pytest.mark.long
 def test_demo_delivers_all_events_in_order() -> None:
     with running("demo") as demo:
         status, output, errors = demo.end()

@@ -57,6 +57,7 @@ def has_event(path, event, **values):
 # Signals.
 
 
+@pytest.mark.long
 def test_ignored_sighup_stays_ignored():
     with running(*NODE, "--stdin", command=("nohup", *RUN)) as node:
         node.event("Started")
@@ -145,6 +146,7 @@ def test_output_resumes_after_a_full_disk_with_whole_lines_and_a_count(tmp_path)
     assert events[-1]["event"] == "Stopped"
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not Path("/dev/full").exists(), reason="requires /dev/full")
 def test_events_that_are_unwritten_at_exit_are_counted():
     with open("/dev/full", "wb") as full:
@@ -179,12 +181,14 @@ signal.signal(signal.SIGUSR1, complain)
     assert events_in(log)[-1]["event"] == "Stopped"
 
 
+@pytest.mark.long
 def test_blocked_stderr_does_not_keep_a_failed_node_from_exiting(full_pipe):
     holder, address = taken_port()
     with holder, spawned(*RUN, *NODE, "--bind", address, stderr=full_pipe[1]) as node:
         assert node.wait(SECONDS) == 1
 
 
+@pytest.mark.long
 def test_nonblocking_stdin_is_waited_for():
     with running(*NODE, "--stdin", command=after("os.set_blocking(0, False)")) as node:
         node.event("OperationDone", group_id="g")

@@ -224,6 +224,7 @@ async def test_restarted_seed_first_reports_the_running_members(
     assert {host: members for host, (_, members) in found.items()} == dict.fromkeys(seeds, expected)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("bind", "delay"), [("0.0.0.0:7946", 7), ("0.0.0.0:0", 0)])
 async def test_empty_group_is_reported_within_a_bound(monkeypatch, autojump_clock, bind, delay):
     assert await first_runs(monkeypatch, seeds=["seed-1"], backends=[], bind=bind) == {"seed-1": (delay, [])}

@@ -405,6 +405,7 @@ json_values: st.SearchStrategy[Any] = st.recursive(
 )
 
 
+@pytest.mark.long
 @given(
     st.binary(max_size=200)
     | st.builds(

@@ -307,6 +307,7 @@ def test_get_coordinator_rejects_conflicting_or_async_seeds() -> None:
         get_coordinator("gossip://", "one", seeds=find)  # type: ignore[arg-type]
 
 
+@pytest.mark.long
 async def test_services_resolve_on_simulated_network(autojump_clock: trio.testing.MockClock) -> None:
     async def addresses(seed: str) -> set[str]:
         async with open_coordinator("one", seeds=[seed], bind="0.0.0.0:7946") as own:

@@ -134,6 +134,7 @@ def test_python_blocks_run(block: Block, tmp_path: Path) -> None:
 OUR_COMMANDS = [pair for pair in COMMANDS if is_ours(pair[1])]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("pair", OUR_COMMANDS, ids=map(named, OUR_COMMANDS))
 def test_commands_exist(pair: tuple[Block, list[str]]) -> None:
     block, command = pair

@@ -109,6 +109,7 @@ def test_every_observer_reports_killed_process_as_failed() -> None:
             assert len(observer.events("NodeFailed")) == 1
 
 
+@pytest.mark.long
 def test_graceful_stop_is_reported_as_left() -> None:
     with cluster(4) as processes:
         *observers, leaver = processes

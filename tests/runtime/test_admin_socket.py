@@ -148,6 +148,7 @@ def test_query_reports_its_target_and_ask_selects_another() -> None:
         assert "NodeJoined" not in output, "a remote query must not emit events"
 
 
+@pytest.mark.long
 def test_unknown_group_error_lists_existing_groups() -> None:
     with node("one") as one:
         ready(one)

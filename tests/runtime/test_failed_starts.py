@@ -35,6 +35,7 @@ async def failed_start(hosts, **options):
     return caught.value
 
 
+@pytest.mark.long
 async def test_missing_key_is_named(describe, autojump_clock):
     async with open_coordinators(1, ("seed", "worker")) as hosts:
         await hosts.start("seed", seeds=["seed"], keys=gg.KeyRing([KEY, gg.PLAIN]))

@@ -110,6 +110,7 @@ async def test_holder_on_another_host_is_not_taken_for_this_process(autojump_clo
                 await second.join_group("g")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("pauses", "is_early"), [([10], True), ([25], False), ([25, 3], False), ([], False)])
 async def test_only_a_death_within_its_own_timeout_names_the_settings(
     autojump_clock, caplog, pauses, is_early

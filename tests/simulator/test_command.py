@@ -246,6 +246,7 @@ def test_exceptions_have_their_host_and_time() -> None:
     assert "live member" not in result.stdout
 
 
+@pytest.mark.long
 def test_exception_of_a_retried_key_is_reported() -> None:
     result = invoke(f"--nodes 1 --duration 1s --program {AGENTS}:failing_key")
     assert result.exit_code == 1
@@ -290,6 +291,7 @@ def test_asyncio_program_is_recognised_by_its_failure_in_trio() -> None:
     assert (found["group"], found["exceptions"]) == ("readers", [])
 
 
+@pytest.mark.long
 def test_asyncio_program_is_recognised_by_its_imports_and_runs_once(tmp_path: Path) -> None:
     file = tmp_path / "asyncio_agent.py"
     file.write_text("import asyncio\nasync def main():\n    print('starting')\n    await asyncio.sleep(99)")

@@ -162,6 +162,7 @@ def test_pending_callback_is_dropped_after_losing_leadership(site: Site) -> None
     assert len(seen) == 0
 
 
+@pytest.mark.long
 def test_only_one_process_per_member_id_leads(site: Site) -> None:
     one, duplicate = (site.started(b"a", leader="advisory") for _ in range(2))
     first, second = Recorder(), Recorder()

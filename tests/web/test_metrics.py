@@ -60,6 +60,7 @@ def test_ask_outcomes_are_counted(coordinator, registry):
     assert counts["ask_retries_total",] == coordinator.stats()["ask_retries"]
 
 
+@pytest.mark.long
 def test_label_lists_cover_the_reasons_in_the_source():
     root = Path(gg.__file__).parent
     used = {"BadPacket": set(), "ReachedLimit": set()}

@@ -105,6 +105,7 @@ async def test_small_jobs_spread_across_the_members(cluster, autojump_clock):
     assert len(cluster.shares()) > 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("rejoins_itself", [False, True])
 async def test_job_resumes_after_a_missed_lease(cluster, autojump_clock, rejoins_itself):
     async def renew(coordinator):

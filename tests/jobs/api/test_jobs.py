@@ -252,6 +252,7 @@ async def test_hung_cleanup_blocks_the_job_and_is_logged_hourly(cluster, autojum
     assert (cluster.starts, cluster.overlaps) == (["a", "c"], 0)
 
 
+@pytest.mark.long
 async def test_expired_lease_releases_a_job_that_does_not_end(cluster, autojump_clock):
     await cluster.start("a", partial(cluster.one, cleanup=100), lease=15)
     await cluster.start("b", cluster.one, wait=4)
@@ -370,6 +371,7 @@ async def test_lease_renewals_do_not_count_as_converged_changes(cluster, autojum
     assert cluster.coordinators["a"].stats()["convergence"] == before
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["garbage", "another node's name"])
 async def test_invalid_claim_is_ignored_and_logged(cluster, autojump_clock, caplog, kind):
     job = Job("g", b"")

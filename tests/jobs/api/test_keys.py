@@ -91,6 +91,7 @@ async def test_members_with_different_lists_never_overlap(cluster, autojump_cloc
     assert (running(cluster), cluster.overlaps) == (owners, 0)
 
 
+@pytest.mark.long
 async def test_weights_and_limits_count_shards(cluster, autojump_clock):
     keys = gg.KeySet(range(60), count=12)
     for host, options in zip(HOSTS, ({"limit": 2}, {"weight": 4}, {"min_members": 3}), strict=True):

@@ -351,6 +351,7 @@ def test_misuse_of_state_names_the_fix():
     assert read_state("a", None, gg.Target("", 0, None, 1).with_state("state")) == "state"
 
 
+@pytest.mark.long
 async def test_backlog_for_many_shards_takes_turns_with_another_topic(autojump_clock, monkeypatch):
     monkeypatch.setitem(globals(), "SHARDS", 64)
     async with open_service(latency=0.005) as service:
@@ -449,6 +450,7 @@ async def test_first_request_after_a_pause_reaches_the_successor(autojump_clock,
         assert (await service.ask(FIRST, timeout=10))[0] == "new"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("pause", "since", "first"), [(0.4, 0, 2), (2, 0, 4), (2, 60, 2)])
 async def test_only_a_recent_long_pause_costs_a_round_trip(autojump_clock, pause, since, first):
     async with open_service(latency=0.001) as service:
