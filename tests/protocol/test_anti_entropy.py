@@ -313,6 +313,7 @@ def _hashes_listed_in_repeated_replies(side, request):
     return listed
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count", [3300, 3600])
 def test_listing_that_would_fit_only_in_full_datagrams_covers_all_buckets(count):
     """Buckets keep differing while their records lack a node, which may be in the last bucket."""

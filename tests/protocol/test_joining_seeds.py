@@ -76,6 +76,7 @@ def test_cold_start_with_a_missing_seed(seed, is_port_closed, within):
     assert all_join(wire, start(wire, [range(4)] * 3), within)
 
 
+@pytest.mark.long
 def test_cold_start_survives_crash_of_a_joining_seed(seed):
     wire = Wire(seed=seed)
     crashed, *others = start(wire, [range(3)] * 3)

@@ -41,6 +41,7 @@ def test_start_fetches_the_last_buckets_although_the_first_keep_differing(seed):
     assert second.node.state.views.digests == first.node.state.views.digests
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_first_seed_admits_starts_once_repairs_have_finished_its_download(seed):
     """After a cut, the first seed downloads in rounds. It has no seed to continue them if an ack is lost."""

@@ -146,6 +146,7 @@ def unequal_candidates(draw):
     return count, [Candidate(claim.running, *draw(options)) for claim in claims]
 
 
+@pytest.mark.long
 @given(unequal_candidates(), st.randoms(use_true_random=True))
 def test_unequal_candidates_reach_their_assignment_without_taking_back_a_shard(case, rng):
     count, candidates = case

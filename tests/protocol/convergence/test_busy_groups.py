@@ -127,6 +127,7 @@ def test_settle_keeps_its_deadline_if_a_late_creation_is_separated():
     assert cluster.done[settle] is False
 
 
+@pytest.mark.long
 def test_slow_state_transfer_starts_no_round_for_each_group():
     cluster = Cluster()
     simulation, near = cluster.simulation, cluster.near

@@ -80,6 +80,7 @@ def test_merge_is_monotonic_and_returns_replaced_register(incoming: list[Registe
 steps = st.lists(st.tuples(st.booleans(), registers), max_size=40)
 
 
+@pytest.mark.long
 @given(steps)
 def test_indexes_match_stored_registers(operations: list[tuple[bool, Register]]) -> None:
     replica = Replica()

@@ -258,6 +258,7 @@ def test_indirect_probe_does_not_verify_listener() -> None:
     assert rig.detector.connections._reached
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("pause", [0.15, 0.6])
 def test_short_pause_is_tolerated_while_tcp_is_refused(pause: float) -> None:
     simulation, events = cluster(0)
@@ -353,6 +354,7 @@ def test_exit_of_a_proxy_during_loss_is_harmless_only_with_the_mark(nodes, is_ma
     assert bool(events.failed) != is_marked
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("untraced_test")
 @pytest.mark.parametrize("has_icmp", [True, False])
 def test_proxy_does_not_slow_crash_detection(has_icmp):

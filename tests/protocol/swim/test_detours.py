@@ -52,6 +52,7 @@ class Failures(Watcher):
         self.counts.update((process.name, event.node_id) for event in events if isinstance(event, NodeFailed))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "count",
     [5, 12, pytest.param(30, marks=pytest.mark.extended), pytest.param(80, marks=pytest.mark.extended)],

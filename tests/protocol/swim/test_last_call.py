@@ -25,6 +25,7 @@ def calls(monkeypatch):
     return calls
 
 
+@pytest.mark.long
 def test_no_node_dies_after_the_network_has_healed():
     assert [heal_before_expiry(3, seed) for seed in range(6)] == [0] * 6
 
