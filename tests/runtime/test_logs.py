@@ -7,6 +7,7 @@ import json
 import logging
 import re
 from dataclasses import fields
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -27,12 +28,13 @@ STANDARD = {*vars(logging.makeLogRecord({})), "message", "asctime"}
 LEVELS = ("debug", "info", "warning", "error", "exception", "log")
 
 
+@cache
 def calls() -> list[tuple[str, ast.Call]]:
     """Return every logging call in the library, with its source location."""
     return [
         (f"{path.relative_to(ROOT)}:{node.lineno}", node)
         for path in ROOT.rglob("*.py")
-        if "FieldLogger" not in (source := path.read_text("utf-8"))
+        if "FieldLogger" not in (source := path.read_text("utf-8")) and "logger" in source
         for node in ast.walk(ast.parse(source))
         if isinstance(node, ast.Call)
         and isinstance(node.func, ast.Attribute)
