@@ -8,7 +8,7 @@ import sys
 import pytest
 import trio
 
-from gossipgroups import CoordinatorClosed, SeedsUnreachable, get_coordinator, open_coordinator
+from gossipgroups import Config, CoordinatorClosed, SeedsUnreachable, get_coordinator, open_coordinator
 from gossipgroups.protocol.node import Node
 from gossipgroups.runtime.calls import Operation
 from tests.cli.test_commands import running
@@ -34,7 +34,7 @@ def crash(monkeypatch, error):
 @pytest.mark.parametrize("isolation", ["thread", "task"])
 @pytest.mark.parametrize("kind", [OverflowError, OSError, MemoryError])
 async def test_wait_stopped_raises_the_cause_in_trio(isolation, kind, monkeypatch):
-    async with open_coordinator("one", seeds=(), isolation=isolation) as coordinator:
+    async with open_coordinator("one", seeds=(), isolation=isolation, config=Config.local()) as coordinator:
         crash(monkeypatch, cause := kind("injected"))
         with trio.fail_after(LIMIT), pytest.raises(CoordinatorClosed) as raised:
             await coordinator.wait_stopped()
