@@ -79,6 +79,8 @@ def calling(site):
 
 
 def stop(site, number=signal.SIGTERM):
+    # A worker answers calls before its startup ends, and some uvicorns skip the shutdown if stopped then.
+    site.wait(lambda: site.log.count("startup complete") == site.log.count("Waiting for application startup"))
     site.server.send_signal(number)
     site.server.wait(LIMIT)
     assert not members_of(site)
@@ -115,7 +117,8 @@ def test_worker_finishes_its_conversations(site):
     site.server.terminate()
     site.wait(lambda: any("gossipgroups.draining" in each for each in members_of(site).values()))
     (capabilities,) = members_of(site).values()
-    assert httpx2.post(f"http://127.0.0.1:{capabilities['port']}/work", trust_env=False).is_success
+    url = f"http://127.0.0.1:{capabilities['port']}/work"
+    assert httpx2.post(url, trust_env=False, timeout=LIMIT).is_success
     site.write("done", "")
     site.server.wait(LIMIT)
     assert "Application shutdown complete" in site.log
