@@ -18,7 +18,7 @@ from gossipgroups.protocol.registers import NodeRegister
 from gossipgroups.protocol.status import Status
 from tests.cli.test_check import check
 from tests.support.local_socket import wait_for_local_socket
-from tests.support.waiting import LIMIT, address_of
+from tests.support.waiting import LIMIT, address_of, free_port
 
 LOOPBACK = Address("127.0.0.1", 0)
 
@@ -33,8 +33,9 @@ def coordinator(own_runtime_directory):
 
 @pytest.fixture
 def udp_port():
+    """A reserved number, so that no parallel test listens on it with TCP."""
     with socket.socket(type=socket.SOCK_DGRAM) as sock:
-        sock.bind(LOOPBACK)
+        sock.bind(LOOPBACK._replace(port=free_port()))
         yield sock.getsockname()[1]
 
 
