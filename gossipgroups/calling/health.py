@@ -172,7 +172,7 @@ def _weight_beside(records: Sequence[Record], further_failures: float) -> float:
 class Health:
     """One client's circuit breaker for one member.
 
-    Its strikes set a pause, in which other members are preferred. Any success ends the pause.
+    Its strikes set a pause, in which other members are preferred. A success ends the pause.
     """
 
     failures: Record = field(default_factory=Record)
@@ -182,6 +182,7 @@ class Health:
     """The keys of the calls that were cancelled since the last success."""
     answered_at: float = -inf
     failed_at: float = -inf
+    failed_call_started: float = -inf
     pause: float = 0.0
     paused_at: float = -inf
     is_reported: bool = False
@@ -203,13 +204,16 @@ class Health:
         if self.is_down:  # a probe may hang, so the next one waits
             self.paused_at = now
 
-    def record_success(self, now: float) -> bool:
+    def record_success(self, attempt: Attempt, now: float) -> bool:
         """Note a call that succeeded. Return whether the member has recovered from a reported fault."""
         self.failures.add_success()
         self.outages.add_success()
-        self.answered_at = now
+        self.answered_at = attempt.answered_at = now
         self.cancelled_keys.clear()
-        self.pause = 0.0
+        # A member that is too slow for its keys still answers some of its backlog, just in time.
+        is_from_backlog = self.failed_call_started < attempt.started < self.failed_at
+        if not (self.is_down and is_from_backlog):
+            self.pause = 0.0
         # One success is no recovery, because a member may fail only some of its calls.
         strikes = max(self.failures.strikes, self.outages.strikes)
         has_recovered = self.is_reported and strikes <= MIN_STRIKES
@@ -235,7 +239,7 @@ class Health:
         evidence = 0.0
         if not is_same_event:
             evidence = self._count(failure, attempt.key, others, self._circumstances(attempt, now, others))
-            self.failed_at = now
+            self.failed_call_started, self.failed_at = attempt.started, now
         strikes = max(self.failures.strikes, self.outages.strikes if failure.is_outage else 0.0)
         self.pause = min(PAUSE_FACTOR ** (strikes - 1), MAX_PAUSE) if strikes > MIN_STRIKES else 0.0
         self.paused_at = now

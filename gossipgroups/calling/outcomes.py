@@ -45,9 +45,9 @@ class Outcomes:
         """Count a call in its member's favour, once, and unless it has failed."""
         if call.has_answered or call.has_outcome:
             return
-        call.answered_at, member = now, call.member
+        member = call.member
         with self._lock:
-            has_recovered = member.health.record_success(now)
+            has_recovered = member.health.record_success(call, now)
         if has_recovered:
             logger.info(
                 "calls to member %(member_id)r of group %(group_id)r succeed again",

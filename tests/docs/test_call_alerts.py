@@ -50,7 +50,7 @@ def caller(outcome_of, *, pause=0.5, names=lambda now: "abcde", keyed=False, ins
         if outcome in FAILURES:
             member.health.record_failure(FAILURES[outcome], attempt, now, find_rivals(member, members, None))
         else:
-            member.health.record_success(now)
+            member.health.record_success(Attempt(now), now)
 
 
 def fault(outcome, share=1.0, members="c", otherwise=lambda member, now, random: None):

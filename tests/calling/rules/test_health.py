@@ -38,7 +38,7 @@ def run(seed, size, outcome, seconds, interval, key=None):
         member.calls.clear()
         calls.append((now, member.name))
         if (failure := outcome(member.name, now)) is None:
-            member.health.record_success(now)
+            member.health.record_success(Attempt(now), now)
         elif member.health.record_failure(failure, Attempt(now), now, find_rivals(member, members, None)):
             warnings.append((now, member.name))
     return calls, warnings
@@ -88,7 +88,7 @@ def test_member_that_fails_every_other_call_is_avoided_and_reported():
 @pytest.mark.parametrize("failures", [3, 100])
 def test_recovery_is_reported_once_when_the_strikes_have_gone(failures):
     health = after([OUTAGE] * failures)
-    recoveries = [health.record_success(failures + number) for number in range(40)]
+    recoveries = [health.record_success(Attempt(now), now) for now in range(failures, failures + 40)]
     assert recoveries.count(True) == 1
     assert 10 < recoveries.index(True) < 20
 
@@ -120,7 +120,7 @@ def after(failures, keys=(None,), other_answers=True):
     health, other = Health(), Health()
     for now, (failure, key) in enumerate(zip(failures, cycle(keys))):
         if other_answers:
-            other.record_success(now + 0.1)
+            other.record_success(Attempt(now + 0.1), now + 0.1)
         health.record_failure(failure, Attempt(now, key), now + 0.5, [other])
     return health
 
@@ -176,6 +176,13 @@ def test_streams_that_outlast_the_outages_return_a_members_keys(answered_at, is_
     assert health.pause == 16, "calls without a key lose nothing by going elsewhere"
 
 
+@pytest.mark.parametrize(("started", "is_down"), [(1.9, False), (2.2, True), (2.6, False)])
+def test_answer_from_behind_a_failed_call_returns_no_keys(started, is_down):
+    health = after([OUTAGE] * 3)  # the last call lasted from 2.0 to 2.5
+    health.record_success(Attempt(started), 3.0)
+    assert health.is_down == is_down
+
+
 def test_calls_that_fail_together_count_once():
     health = Health()
     assert not any(health.record_failure(OUTAGE, Attempt(0.0), 0.5, [Health()]) for _ in range(10))
@@ -184,7 +191,7 @@ def test_calls_that_fail_together_count_once():
 
 def test_reply_that_breaks_after_its_first_data_renews_the_pause():
     health = after([OUTAGE] * 3)
-    health.record_success(2.6)
+    health.record_success(Attempt(2.6), 2.6)
     health.record_failure(OUTAGE, Attempt(2.4), 2.6, [Health()])
     assert health.pause > 4
 
@@ -200,7 +207,7 @@ def test_one_slow_request_causes_only_a_short_pause():
 def test_successes_offset_only_the_failure_of_an_older_call(started, pause):
     health = Health()
     for now in range(1, 11):
-        health.record_success(now)
+        health.record_success(Attempt(now), now)
     health.record_failure(OUTAGE, Attempt(started), 20.0, [Health()])
     assert health.pause == pause
 

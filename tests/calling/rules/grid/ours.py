@@ -33,8 +33,7 @@ class Ours:
 
     def on_data(self, call):
         if failure_of_status(call.status) is None:
-            self.attempts[call].answered_at = self.world.now
-            self.by_name[call.member].health.record_success(self.world.now)
+            self.by_name[call.member].health.record_success(self.attempts[call], self.world.now)
 
     def on_end(self, call):
         if failure_of_status(call.status) is None:
