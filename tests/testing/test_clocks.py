@@ -117,6 +117,7 @@ def test_clock_that_is_saved_between_plays_is_virtual(generation):
     assert result_after(30, lambda: cache.clock(), "trio") == 30
 
 
+@pytest.mark.long
 @all_backends
 def test_repeated_play_does_not_search_the_heap_again(backend, monkeypatch):
     for _ in range(2):

@@ -66,6 +66,7 @@ def test_thread_of_an_async_program_cannot_start_a_coordinator(start, backend):
     assert result_in_program(start, backend) == "refused"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_warm", [False, True])
 @pytest.mark.parametrize(
     ("kind", "run"),

@@ -145,6 +145,7 @@ def test_correct_program_passes_and_repeats_and_wrong_one_fails(program, backend
         play(PERIOD // 2)
 
 
+@pytest.mark.long
 def test_cache_that_was_created_before_the_simulation_expires():
     cachetools = pytest.importorskip("cachetools")
     loads = []

@@ -74,6 +74,7 @@ def test_handler_starts_only_after_its_process_resumes(backend, fault):
     assert calls[0] >= 1.5
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", [Pause, Busy])
 def test_running_handler_is_suspended_with_its_process(backend, fault):
     steps = Wait(1.9), fault("server"), Wait(0.6), Resume("server")
@@ -81,6 +82,7 @@ def test_running_handler_is_suspended_with_its_process(backend, fault):
     assert replies.values == {"server": pytest.approx(2.6)}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", [Pause, Busy])
 def test_request_that_waits_for_a_stalled_process_is_lost_in_its_crash(backend, fault):
     records = []

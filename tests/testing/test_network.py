@@ -464,6 +464,7 @@ def test_nat_mappings_follow_address_changes() -> None:
     assert translation.destination(other, published, 0.0) == Address("10.0.0.2", 7946)
 
 
+@pytest.mark.long
 async def test_paused_host_freezes_and_rejoins_on_resume(agents: Agents, autojump_clock: MockClock) -> None:
     network = agents.network
     await agents.start("h1", "h2", "h3")

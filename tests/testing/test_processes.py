@@ -150,6 +150,7 @@ def test_cleanup_error_fails_the_run_only_after_a_stop(backend):
         play(program, Stop("alpha"), backend=backend)
 
 
+@pytest.mark.long
 @both_backends
 @pytest.mark.parametrize("fault", [Stop, Crash])
 def test_tasks_end_in_a_reproducible_order(backend, fault):

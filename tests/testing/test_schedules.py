@@ -45,6 +45,7 @@ from gossipgroups.testing import (
 )
 from gossipgroups.testing.cluster import Cluster
 from gossipgroups.testing.strategies import FAULTS, schedules
+from tests.tiers import defer
 
 HOSTS = ("one", "two", "three")
 Backend = Literal["trio", "asyncio"]
@@ -123,6 +124,7 @@ def test_cluster_recovers_from_every_step_type(backend: Backend) -> None:
     assert group.starts == 5
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("backend", BACKENDS)
 def test_always_check_runs_between_steps(backend: Backend) -> None:
     group = Group(backend)
@@ -135,6 +137,7 @@ def test_always_check_runs_between_steps(backend: Backend) -> None:
     assert "faults cleared" not in history
 
 
+@pytest.mark.long
 def test_check_can_fail_by_assertion() -> None:
     def two_are_up(up: frozenset[str]) -> None:
         assert len(up) == 2, f"{len(up)} are up"
@@ -210,6 +213,7 @@ class Submit(Step):
         return self.host in cluster.up
 
 
+@pytest.mark.long
 @given(schedules(HOSTS, also=st.builds(Submit, st.sampled_from(HOSTS), st.booleans())))
 def test_schedule_repr_round_trips(schedule: Schedule) -> None:
     names = {**vars(gossipgroups.testing), "Submit": Submit}
@@ -232,6 +236,7 @@ def test_single_fault_schedules_can_include_a_restart() -> None:
     assert find(schedules(HOSTS, most=1), restarts).steps == (Stop("one"), Start("one"))
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("untraced_test")
 @pytest.mark.parametrize("index", [0, 1])
 def test_steps_fall_between_round_times_and_shrink_to_the_fewest_digits(index: int) -> None:
@@ -269,6 +274,7 @@ def test_schedules_rejects_invalid_arguments(arguments: dict[str, Any], word: st
         find(schedules(**arguments), lambda schedule: True)
 
 
+@pytest.mark.long
 def test_step_with_unknown_host_is_rejected() -> None:
     with pytest.raises(InvalidValue, match="unknown host 'four'; choose from one, two, three"):
         Schedule(HOSTS, (Crash("four"),)).play(Group("trio").program)
@@ -346,8 +352,8 @@ print(seen)
 """
 
 
-@pytest.mark.extended
-@pytest.mark.parametrize("backend", BACKENDS)
+@pytest.mark.long
+@pytest.mark.parametrize("backend", defer(BACKENDS, to="extended", keep=["trio"]))
 def test_printed_schedule_is_reproducible_across_processes(backend: Backend) -> None:
     source = PRINTED.format(backend=backend, schedule=repr(Schedule(HOSTS, STEPS, seed=3)))
     outputs = {
@@ -364,9 +370,9 @@ def test_printed_schedule_is_reproducible_across_processes(backend: Backend) -> 
     assert len(outputs) == 1
 
 
-@pytest.mark.extended
+@pytest.mark.long
 @pytest.mark.usefixtures("untraced_test")
-@pytest.mark.parametrize("kind", FAULTS)
+@pytest.mark.parametrize("kind", defer(FAULTS, to="extended", keep=[Crash]))
 def test_shrinking_removes_irrelevant_steps(kind: type[Step]) -> None:
     found = find(
         schedules(HOSTS),

@@ -183,7 +183,7 @@ class TestAgent:
     assert logged() == (["True"] * 3 + ["False"] * 3) * 2
 
 
-@pytest.mark.extended
+@pytest.mark.long
 def test_project_configuration_and_markers_do_not_hinder_the_search(monkeypatch):
     """The released command ignored all of these, because it called the function directly."""
     monkeypatch.delenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD")
@@ -218,7 +218,7 @@ def find_bug(schedule):
     assert not list(Path().glob(".coverage*"))
 
 
-@pytest.mark.extended
+@pytest.mark.long
 def test_seed_determines_the_schedules_of_a_case():
     source = """
 from functools import cache
@@ -250,7 +250,7 @@ class TestAgent(unittest.TestCase):
     assert drawn(6, cases=1) != alone  # which has the same length limit
 
 
-@pytest.mark.extended
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("source", "expected"),
     [
@@ -287,7 +287,7 @@ def test_malformed_node_id_is_rejected(test, expected):
     assert expected in result.output
 
 
-@pytest.mark.extended
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("action", "expected"),
     [

@@ -107,6 +107,7 @@ def test_seed_stays_if_the_failure_needs_it():
     assert smallest == Schedule(HOSTS, (), first.seed)
 
 
+@pytest.mark.long
 def test_outage_shrinks_to_a_lost_machine_only_if_crashes_are_allowed():
     def fails(schedule):
         return has_a_long_partition(schedule) or schedule.steps == (Crash("beta", silent=True),)

@@ -109,7 +109,7 @@ def test_each_change_meets_a_brief_moment_of_a_start_in_nine_of_ten_searches(beg
         assert sum(race in races for races in found) >= 36, race
 
 
-@pytest.mark.extended
+@pytest.mark.long
 def test_rolling_restarts_have_different_speeds():
     def pace_of(schedule):
         """Return the longest delay between a start and the next stop, if the hosts restart in turn."""
@@ -127,6 +127,7 @@ def test_rolling_restarts_have_different_speeds():
     assert max(paces) > 5
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "options",
     [{"most": 0}, {"most": 1}, {"most": 2}, {"faults": (Stop, Pause)}, {"spare": HOSTS[:2], "most": 3}],

@@ -276,6 +276,7 @@ def test_unreachable_scheduler_is_reported(monkeypatch: pytest.MonkeyPatch) -> N
             list(sweep(run, CASES, Where(dask=address)))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("address", ["nonsense", "tcp://127.0.0.1", "127.0.0.1:8786", "tcp://h:port", ""])
 def test_malformed_dask_address_is_rejected(address: str) -> None:
     pytest.importorskip("distributed", reason="the extra 'dask' is not installed")

@@ -139,6 +139,7 @@ def test_wait_takes_virtual_time(name):
     assert result_of(measure) == pytest.approx([30] * 4)
 
 
+@pytest.mark.long
 def test_polling_with_a_zero_sleep_lets_time_pass():
     def poll():
         thread = started(time.sleep, 0.1)

@@ -65,6 +65,7 @@ def test_script_that_runs_until_it_is_interrupted(run_script):
     )
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("coordination")
 def test_tooz_examples_whose_member_ids_come_from_process_ids(run_script):
     printed = {host: [] for host in HOSTS}
