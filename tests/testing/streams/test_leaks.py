@@ -59,6 +59,7 @@ def test_crashed_client_is_finalised_before_the_play_returns(work):
 
 
 def test_crash_causes_no_pass_over_the_heap(monkeypatch):
+    gc.collect()  # or the objects of earlier tests could make Python's own full collection fall due
     for _ in range(2):
         crash_a_client()
     full_collections = gc.get_stats()[2]["collections"]
