@@ -27,6 +27,8 @@ TEARDOWN_TIMEOUT = 5.0
 """Seconds for a cancelled worker to tear down its fixtures before it is killed."""
 MAX_OUTPUT = 8000
 """Bytes of a worker's output to include in a report."""
+MAX_STACKS = 2_000_000
+"""Bytes in which to look for the watchdog's report, which has up to 100 frames for each of 100 threads."""
 WATCHDOG_HEADER = "Timeout ("
 """The start of the traceback that `faulthandler` prints when its timer expires."""
 
@@ -149,10 +151,9 @@ def _receive(
 def _describe_exit(batch: Assignment, latest: Message | Running | None, status: int, output: str) -> Message:
     """Blame an abnormal exit on the case in progress. Without one, the search cannot continue."""
     advice = ""
-    if WATCHDOG_HEADER in output:
+    if output.startswith(WATCHDOG_HEADER):
         problem = f"hung for {batch.timeout:g} s"
         advice = "If the test is only slow, increase --timeout.\n"
-        output = output[output.rindex(WATCHDOG_HEADER) :]
     elif status < 0:
         problem = f"was killed by signal {-status} ({signal.strsignal(-status)})"
         if status == -signal.SIGKILL:
@@ -168,6 +169,10 @@ def _describe_exit(batch: Assignment, latest: Message | Running | None, status: 
 
 
 def _tail(log: Path) -> str:
+    """Return the watchdog's whole report, or else the end of the output."""
     with log.open("rb") as file:
-        file.seek(max(0, log.stat().st_size - MAX_OUTPUT))
-        return file.read().decode(errors="replace").strip()
+        file.seek(max(0, log.stat().st_size - MAX_STACKS))
+        output = file.read()
+    _, header, stacks = output.rpartition(WATCHDOG_HEADER.encode())
+    shown = header + stacks if header else output[-MAX_OUTPUT:]
+    return shown.decode(errors="replace").strip()

@@ -318,6 +318,13 @@ def test_it(schedule):
     assert "Crash(" in example_of(result)
 
 
+@pytest.mark.parametrize("frames", [1, 10_000])
+def test_report_of_a_hang_is_kept_whole(frames):
+    report = "Timeout (0:02:00)!" + f'\n  File "{"folder/" * 15}agent.py", line 1 in run' * frames
+    Path("output").write_text(f"earlier output\n{report}\n", "utf-8")
+    assert search_batch._tail(Path("output")) == report
+
+
 @pytest.mark.long
 def test_failure_is_reported_if_the_deadline_interrupts_shrinking(monkeypatch):
     clock = SimpleNamespace(time=lambda: time.time() + 1e6 * len(logged()), monotonic=time.monotonic)
