@@ -186,6 +186,7 @@ def test_port_in_use_is_reported() -> None:
 
 
 @pytest.mark.long
+@pytest.mark.skipif(sys.platform != "linux", reason="without ICMP errors, a closed port is only silent")
 def test_wrong_advertised_address_is_reported() -> None:
     with node("one") as one:
         address = ready(one)
