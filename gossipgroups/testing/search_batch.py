@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import multiprocessing
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -29,7 +30,7 @@ MAX_OUTPUT = 8000
 """Bytes of a worker's output to include in a report."""
 MAX_STACKS = 2_000_000
 """Bytes in which to look for the watchdog's report, which has up to 100 frames for each of 100 threads."""
-WATCHDOG_HEADER = "Timeout ("
+WATCHDOG_HEADER = re.compile(rb"Timeout \(\d+:\d\d:\d\d(\.\d+)?\)!")
 """The start of the traceback that `faulthandler` prints when its timer expires."""
 
 
@@ -151,7 +152,7 @@ def _receive(
 def _describe_exit(batch: Assignment, latest: Message | Running | None, status: int, output: str) -> Message:
     """Blame an abnormal exit on the case in progress. Without one, the search cannot continue."""
     advice = ""
-    if output.startswith(WATCHDOG_HEADER):
+    if WATCHDOG_HEADER.match(output.encode()):
         problem = f"hung for {batch.timeout:g} s"
         advice = "If the test is only slow, increase --timeout.\n"
     elif status < 0:
@@ -173,6 +174,6 @@ def _tail(log: Path) -> str:
     with log.open("rb") as file:
         file.seek(max(0, log.stat().st_size - MAX_STACKS))
         output = file.read()
-    _, header, stacks = output.rpartition(WATCHDOG_HEADER.encode())
-    shown = header + stacks if header else output[-MAX_OUTPUT:]
+    headers = list(WATCHDOG_HEADER.finditer(output))
+    shown = output[headers[-1].start() :] if headers else output[-MAX_OUTPUT:]
     return shown.decode(errors="replace").strip()

@@ -319,10 +319,18 @@ def test_it(schedule):
 
 
 @pytest.mark.parametrize("frames", [1, 10_000])
-def test_report_of_a_hang_is_kept_whole(frames):
-    report = "Timeout (0:02:00)!" + f'\n  File "{"folder/" * 15}agent.py", line 1 in run' * frames
+@pytest.mark.parametrize("header", ["Timeout (0:02:00)!", "Timeout (0:00:01.500000)!"])
+def test_report_of_a_hang_is_kept_whole(header, frames):
+    report = header + f'\n  File "{"folder/" * 15}agent.py", line 1 in run' * frames
     Path("output").write_text(f"earlier output\n{report}\n", "utf-8")
     assert search_batch._tail(Path("output")) == report
+
+
+def test_programs_own_message_about_a_timeout_is_not_a_hang():
+    Path("output").write_text("Timeout (5 s) while calling a peer\n", "utf-8")
+    batch = SimpleNamespace(test="test_it", timeout=120)
+    outcome = search_batch._describe_exit(batch, None, 3, search_batch._tail(Path("output")))
+    assert "exited with status 3" in str(outcome)
 
 
 @pytest.mark.long
