@@ -262,10 +262,14 @@ _FEWEST_PICKLED_FIELDS = 31
 
 def _restore_from_pickle(config: Config, values: list[Any]) -> None:
     """Use the default for each field that the pickle's release lacked."""
-    if len(values) < _FEWEST_PICKLED_FIELDS:
+    subclass_fields = fields(config)[len(fields(Config)) :]
+    own_count = len(values) - len(subclass_fields)
+    if own_count < _FEWEST_PICKLED_FIELDS:
         raise InvalidValue("cannot unpickle a Config of a release before 0.3.0; pass the URL instead")
-    for position, field in enumerate(fields(config)):
-        value = values[position] if position < len(values) else field.default
+    for position, field in enumerate(fields(Config)):
+        value = values[position] if position < own_count else field.default
+        object.__setattr__(config, field.name, value)
+    for field, value in zip(subclass_fields, values[own_count:], strict=True):
         object.__setattr__(config, field.name, value)
 
 

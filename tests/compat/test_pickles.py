@@ -2,7 +2,7 @@
 
 import json
 import pickle
-from dataclasses import asdict
+from dataclasses import asdict, dataclass
 
 import pytest
 
@@ -15,6 +15,20 @@ import dataclasses, json, pickle, sys
 
 print(json.dumps(dataclasses.asdict(pickle.loads(bytes.fromhex(sys.argv[1])))))
 """
+DUMP_SUBCLASS = """
+import dataclasses, pickle, gossipgroups
+
+@dataclasses.dataclass(frozen=True)
+class ConfigWithRetries(gossipgroups.Config):
+    retries: int = 1
+
+print(pickle.dumps(ConfigWithRetries(retries=9)).hex())
+"""
+
+
+@dataclass(frozen=True)
+class ConfigWithRetries(Config):
+    retries: int = 1
 
 
 def config_from(commit):
@@ -31,6 +45,14 @@ def test_release_reads_the_fields_that_it_knows(commit):
     config = Config.wan()
     loaded = json.loads(Release.from_git(commit).run("-c", LOAD, pickle.dumps(config).hex()))
     assert loaded.items() <= asdict(config).items()
+
+
+@pytest.mark.parametrize("commit", oldest_and_newest_in_ci(SINCE_0_3))
+def test_subclass_keeps_its_own_fields(commit, monkeypatch):
+    monkeypatch.setattr("__main__.ConfigWithRetries", ConfigWithRetries, raising=False)
+    loaded = pickle.loads(bytes.fromhex(Release.from_git(commit).run("-c", DUMP_SUBCLASS)))
+    assert loaded == ConfigWithRetries(retries=9)
+    assert pickle.loads(pickle.dumps(loaded)) == loaded
 
 
 def test_config_with_fields_in_another_order_is_refused():
