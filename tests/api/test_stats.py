@@ -143,3 +143,22 @@ async def test_phase_passes_through_starting_and_stopping(autojump_clock: MockCl
     async with open_coordinators(1, HOSTS, Line(latency=Constant(0.06))) as cluster:
         await join(cluster, "alpha")
         await cluster.network.run_asyncio("beta", program)
+
+
+async def test_call_during_a_stop_is_not_told_to_start(autojump_clock: MockClock) -> None:
+    async def program() -> None:
+        coordinator = gg.get_coordinator("gossip://alpha:7946?bind=beta:7946", "beta")
+
+        async def call_during_the_stop() -> None:
+            while True:
+                await asyncio.sleep(0.01)
+                await coordinator.get_groups()
+
+        async with coordinator:
+            caller = asyncio.create_task(call_during_the_stop())
+        with pytest.raises(gg.CoordinatorClosed, match="because it is stopping"):
+            await caller
+
+    async with open_coordinators(1, HOSTS, Line(latency=Constant(0.06))) as cluster:
+        await join(cluster, "alpha")
+        await cluster.network.run_asyncio("beta", program)
