@@ -58,7 +58,8 @@ class Crash(Step):
 class Stop(Step):
     """Stop a host's program gracefully: its cleanup runs, and its coordinators leave.
 
-    The program is cancelled, unless it has added a SIGTERM handler to its asyncio loop.
+    The program's SIGTERM handler runs, if the simulation knows of one. Otherwise an async program is
+    cancelled, and a threaded one is interrupted as by Ctrl-C.
     """
 
     host: str
