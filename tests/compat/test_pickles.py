@@ -31,8 +31,8 @@ class ConfigWithRetries(Config):
     retries: int = 1
 
 
-def config_from(commit):
-    return pickle.loads(bytes.fromhex(Release.from_git(commit).run("-c", DUMP)))  # noqa: S301
+def config_from(commit, program=DUMP):
+    return pickle.loads(bytes.fromhex(Release.from_git(commit).run("-c", program)))  # noqa: S301
 
 
 @pytest.mark.parametrize("commit", oldest_and_newest_in_ci(SINCE_0_3))
@@ -50,9 +50,9 @@ def test_release_reads_the_fields_that_it_knows(commit):
 @pytest.mark.parametrize("commit", oldest_and_newest_in_ci(SINCE_0_3))
 def test_subclass_keeps_its_own_fields(commit, monkeypatch):
     monkeypatch.setattr("__main__.ConfigWithRetries", ConfigWithRetries, raising=False)
-    loaded = pickle.loads(bytes.fromhex(Release.from_git(commit).run("-c", DUMP_SUBCLASS)))
+    loaded = config_from(commit, DUMP_SUBCLASS)
     assert loaded == ConfigWithRetries(retries=9)
-    assert pickle.loads(pickle.dumps(loaded)) == loaded
+    assert pickle.loads(pickle.dumps(loaded)) == loaded  # noqa: S301
 
 
 def test_config_with_fields_in_another_order_is_refused():
