@@ -14,6 +14,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from types import FrameType
 
+import uvicorn
+
 Listener = Callable[[int, FrameType | None], object]
 
 
@@ -70,7 +72,7 @@ class _SharedHandler:
 
 
 def _belongs_to_a_server(handler: object) -> bool:
-    is_plain_server = hasattr(getattr(handler, "__self__", None), "should_exit")
+    is_plain_server = isinstance(getattr(handler, "__self__", None), uvicorn.Server)
     return is_plain_server or isinstance(handler, _SharedHandler)
 
 

@@ -158,8 +158,18 @@ def test_handler_that_chains_to_an_earlier_run_does_not_raise_the_default(monkey
     assert calls == ["second server"]
 
 
-def test_handler_that_the_application_installs_ends_with_the_server():
+class Worker:
+    """Resembles a uvicorn server, but is none."""
+
+    should_exit = False
+
+    def handle_exit(self, number, frame):
+        self.should_exit = True
+
+
+@pytest.mark.parametrize("handler", [lambda *_: None, Worker().handle_exit])
+def test_handler_that_the_application_installs_ends_with_the_server(handler):
     before = signal.getsignal(signal.SIGTERM)
     with listening(signal.SIGTERM, lambda *_: None):
-        signal.signal(signal.SIGTERM, lambda *_: None)
+        signal.signal(signal.SIGTERM, handler)
     assert signal.getsignal(signal.SIGTERM) == before
