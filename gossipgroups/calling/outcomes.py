@@ -27,7 +27,7 @@ class Call(Attempt):
     lost: Future[None] = field(default_factory=Future)
     """Completes in the gossip loop if the member's node is dead, and the call no longer waits for it."""
     is_cut_off: bool = False
-    """Whether its connection was shut down because of a death, which may be before `lost` completes."""
+    """Whether a death has shut down its connection or caused its timeout. `lost` may complete later."""
     has_outcome: bool = False
     status: object = None
     """The HTTP status of its reply, if it has one."""
