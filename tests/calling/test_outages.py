@@ -131,6 +131,18 @@ async def test_call_to_a_lost_machine_ends_after_the_wait(world, call):
     assert 6 < await seconds_to_failure(world, call) < LOSS_LIMIT
 
 
+@simulated
+async def test_call_to_a_lost_machine_ends_later_with_the_wan_preset(world, monkeypatch):
+    async def long_post(coordinator):
+        async with client_of(httpx2, coordinator, timeout=60) as client:
+            await client.post("/reply/40")
+
+    monkeypatch.setattr(world_module, "URL", f"{world_module.URL}&preset=wan")
+    world.serve("a")
+    world.later(FAULT_AT, world.lose, "a")
+    assert LOSS_LIMIT < await seconds_to_failure(world, long_post) < 2 * LOSS_LIMIT
+
+
 @pytest.mark.parametrize("path", ["/reply/12", "/stream/12"])
 @pytest.mark.parametrize("seconds", [6, 20])
 @simulated

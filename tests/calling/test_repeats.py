@@ -7,8 +7,8 @@ import httpcore2
 import httpx2
 import pytest
 
-from gossipgroups import owner
-from gossipgroups.calling import AsyncGroupTransport
+from gossipgroups import get_coordinator, owner
+from gossipgroups.calling import AsyncGroupTransport, GroupTransport
 from gossipgroups.calling.causes import shows_failed_connect
 from tests.calling.world import GROUP, client_of, simulated
 
@@ -114,6 +114,22 @@ async def test_shared_transport_closes_with_the_last_block_of_its_clients(world,
     world.serve("a")
     assert await world.call(program) == ["a", "a"]
     assert (len(world.received), len(closes)) == (2, 1)
+
+
+def test_shared_sync_transport_closes_whenever_its_last_block_ends():
+    closes = []
+
+    class Inner(httpx2.HTTPTransport):
+        def close(self):
+            closes.append(self)
+
+    shared = GroupTransport(get_coordinator("gossip:///shop", "client"), GROUP, transport=Inner())
+    for earlier_closes in range(2):
+        with httpx2.Client(transport=shared):
+            with httpx2.Client(transport=shared):
+                pass
+            assert len(closes) == earlier_closes
+        assert len(closes) == earlier_closes + 1
 
 
 @simulated
