@@ -696,7 +696,7 @@ def test_restart_rereads_the_key_file(tmp_path: Path) -> None:
         assert coordinator.node.key_ids == (new.id,)
 
 
-@pytest.mark.extended
+@pytest.mark.long
 def test_concurrently_started_coordinators_discover_each_other() -> None:
     with ExitStack() as stack, ThreadPoolExecutor(COORDINATOR_COUNT) as threads:
         url = f"gossip:///many?join_timeout={LIMIT}"  # all starts share one thread, on a busy machine

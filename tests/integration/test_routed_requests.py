@@ -104,7 +104,6 @@ def test_no_request_is_lost_or_served_twice(tmp_path):
     print(f"{len(client.replies)} replies, {len(failures)} failures in two kills")
 
 
-@pytest.mark.extended
 @pytest.mark.skipif(sys.platform == "win32", reason="the workers fork")
 def test_upgrade_from_0_4_and_its_rollback_lose_no_request(tmp_path):
     released = Release.from_git("fbb1805")

@@ -66,7 +66,7 @@ def test_few_schedules_are_empty(most):
     assert sum(not schedule.steps for schedule in played) < 0.1 * len(played)
 
 
-@pytest.mark.extended
+@pytest.mark.long
 @pytest.mark.parametrize("pattern", PATTERNS)
 def test_everyday_pattern_occurs_in_nearly_every_search(pattern):
     misses = [
@@ -101,7 +101,7 @@ def races_in(schedule, begin, end):
     return found
 
 
-@pytest.mark.extended
+@pytest.mark.long
 @pytest.mark.parametrize("begin", [0, 0.3, 0.6, 0.9])
 def test_each_change_meets_a_brief_moment_of_a_start_in_nine_of_ten_searches(begin):
     found = [{race for each in search(n) for race in races_in(each, begin, begin + 0.3)} for n in range(40)]
