@@ -52,6 +52,8 @@ def main(
     without: tuple[str, ...],
 ) -> None:
     if is_saving:
+        if names or skip or without or force or is_listing:
+            raise click.UsageError("--save notes every up-to-date task and runs none; use it alone")
         _save(tasks)
         return
 

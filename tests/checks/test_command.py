@@ -166,6 +166,13 @@ def test_saved_passes_count_in_a_new_clone_until_an_input_or_the_command_changes
     assert outdated(tasks) == {"a", "broken", "all"}
 
 
+@pytest.mark.parametrize("argument", ["a", "--skip=a", "--without=root", "--force", "--list"])
+def test_save_refuses_arguments_that_it_would_ignore(argument):
+    result = invoke([task("a")], "--save", argument)
+    assert result.exit_code == 2
+    assert not RECORD.exists()
+
+
 def test_failure_withdraws_a_saved_pass():
     tasks = [task("a", then="test ! -e build/broken"), task("b")]
     invoke(tasks)
