@@ -131,13 +131,19 @@ async def test_call_to_a_lost_machine_ends_after_the_wait(world, call):
     assert 6 < await seconds_to_failure(world, call) < LOSS_LIMIT
 
 
+@pytest.fixture
+def wan(monkeypatch):
+    """Applies before the seed starts, because the shortest timeouts in a cluster decide."""
+    monkeypatch.setattr(world_module, "URL", f"{world_module.URL}&preset=wan")
+
+
+@pytest.mark.usefixtures("wan")
 @simulated
-async def test_call_to_a_lost_machine_ends_later_with_the_wan_preset(world, monkeypatch):
+async def test_call_to_a_lost_machine_ends_later_with_the_wan_preset(world):
     async def long_post(coordinator):
         async with client_of(httpx2, coordinator, timeout=60) as client:
             await client.post("/reply/40")
 
-    monkeypatch.setattr(world_module, "URL", f"{world_module.URL}&preset=wan")
     world.serve("a")
     world.later(FAULT_AT, world.lose, "a")
     assert LOSS_LIMIT < await seconds_to_failure(world, long_post) < 2 * LOSS_LIMIT
