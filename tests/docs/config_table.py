@@ -1,4 +1,4 @@
-"""Generates the table of `Config` fields in docs/configuration.md, for `tests.samples`."""
+"""Generates the table and the list of `Config` fields in docs/configuration.md, for `tests.samples`."""
 
 from __future__ import annotations
 
@@ -28,28 +28,35 @@ def descriptions() -> dict[str, str]:
     """Return each field's docstring as one line. Python keeps these only in the source."""
     (definition,) = ast.parse(inspect.getsource(Config)).body
     return {
-        field.target.id: " ".join(re.sub(r"-\n *", "-", docstring.value.value).split()).removesuffix(".")
+        field.target.id: " ".join(re.sub(r"-\n *", "-", docstring.value.value).split())
         for field, docstring in pairwise(definition.body)
         if isinstance(field, ast.AnnAssign) and isinstance(docstring, ast.Expr)
     }
 
 
 def table() -> str:
-    """Return the table in Markdown. Raises `KeyError` for a field without a docstring."""
-    described = descriptions()
-    rows = [["field", *(f"`{preset}`" for preset in PRESETS), "meaning and trade-off"]]
+    """Return the presets' values in Markdown."""
+    rows = [["field", *(f"`{preset}`" for preset in PRESETS)]]
+    for name in (field.name for field in fields(Config)):
+        values = (f"{getattr(getattr(Config, preset)(), name):,g}" for preset in PRESETS)
+        rows.append([f"`{name}`", *values])
+    header, *lines = (f"| {' | '.join(row)} |\n" for row in rows)
+    return "".join([header, f"|---|{'--:|' * len(PRESETS)}\n", *lines])
+
+
+def meanings() -> str:
+    """Return a list in Markdown. Raises `KeyError` for a field without a docstring."""
+    described, items = descriptions(), []
     for name in (field.name for field in fields(Config)):
         label = f"[`{name}`]({LINKS[name]})" if name in LINKS else f"`{name}`"
-        values = (f"{getattr(getattr(Config, preset)(), name):,g}" for preset in PRESETS)
-        rows.append([label, *values, described[name]])
-    header, *lines = (f"| {' | '.join(row)} |\n" for row in rows)
-    return "".join([header, f"|---|{'--:|' * len(PRESETS)}---|\n", *lines])
+        items.append(f"- **{label}:** {described[name]}\n")
+    return "".join(items)
 
 
 def updated(page: str) -> str:
-    """Return the page with a current table."""
-    before, after = re.split(r"^\| field \|.*\n(?:\|.*\n)+", page, flags=re.M)
-    return before + table() + after
+    """Return the page with a current table and list."""
+    before, after = re.split(r"^\| field \|.*\n(?:\|.*\n)+\n(?:- .*\n)+", page, flags=re.M)
+    return f"{before}{table()}\n{meanings()}{after}"
 
 
 if __name__ == "__main__":  # released in 0.6.0
