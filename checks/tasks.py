@@ -193,7 +193,7 @@ def _real_systems() -> Iterator[Task]:
         "postgresql",
         f"{TOX} postgresql",
         (*shared, code("tests/tooz/")),
-        then_update="docs/results.md#openstack-services",
+        then_update="docs/results.md#tooz-locks",
     )
     yield Task(
         "openstack",
