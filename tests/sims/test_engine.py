@@ -94,8 +94,8 @@ def test_zero_cost_turn_does_not_spin() -> None:
     assert [len(process.node.state.live) for process in processes] == [4] * 4
 
 
-@pytest.mark.parametrize(("rate", "least"), [(0.5, 1), (0.7, 3), (0.95, 3), (1.05, 3), (1.4, 3), (2.0, 1)])
-def test_probe_rate_follows_the_fastest_clock(rate: float, least: int) -> None:
+@pytest.mark.parametrize("rate", [0.5, 0.7, 0.95, 1.05, 1.4, 2.0])
+def test_probe_rate_follows_the_fastest_clock(rate: float) -> None:
     def sent(seed: int) -> list[int]:
         simulation, processes = cluster(3, seed)
         simulation.skew(processes[0], rate)
@@ -107,7 +107,8 @@ def test_probe_rate_follows_the_fastest_clock(rate: float, least: int) -> None:
     # A ping and an ack in each period. A slow node skips a probe that is due late in a period,
     # if the clock that it adopts is already in the next.
     expected = [pytest.approx(120 * max(1.0, rate), rel=0.1)] * 3
-    assert sum(sent(seed) == expected for seed in range(5)) >= least
+    seeds = range(41)  # up to a quarter of the runs deviate, so a majority of a few would depend on luck
+    assert sum(sent(seed) == expected for seed in seeds) > len(seeds) / 2
 
 
 def test_forward_clock_jump_causes_no_suspicions() -> None:
