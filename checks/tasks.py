@@ -256,9 +256,10 @@ def _experiments() -> Iterator[Task]:
         yield Task(f"experiment-{name}", command, SIMULATION, then_update="docs/results.md#exploration")
     yield Task(
         "experiment-repairs",
-        "python -m sims.repair",
+        "python -m sims.repair --markdown",
         (*SIMULATION, code("sims/repair/")),
-        then_update="docs/results.md#repairs",
+        then_update="the sentences around the table in docs/results.md#repairs",
+        published_by="tables",
     )
     inputs = (*SIMULATION, code("sims/experiments/", "sims/jobs/"))
     yield Task(
@@ -282,7 +283,7 @@ def _experiments() -> Iterator[Task]:
 
 def _manual() -> Iterator[Task]:
     """These come last: `tables` edits pages, and experiments record whether the checkout is clean."""
-    results = Files((f"{RESULTS}/", f"{OUTPUT}/benchmark-calling."))
+    results = Files((f"{RESULTS}/", f"{OUTPUT}/benchmark-calling.", f"{OUTPUT}/experiment-repairs."))
     yield Task(
         "tables",
         f"python -m sims.report --results {RESULTS} --document docs/results.md && python -m checks.tables",

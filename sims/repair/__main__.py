@@ -36,11 +36,13 @@ LINES = ("steady", "300 ms", "short queue")
 @click.option("--search", type=click.IntRange(1), metavar="COUNT", help="Run this many random cases.")
 @click.option("--first-seed", type=click.IntRange(0), default=1, show_default=True)
 @click.option("--runs", type=click.IntRange(1), default=1, show_default=True, help="Runs per table cell.")
+@click.option("--markdown", is_flag=True, help="Print the table as Markdown.")
 @options
-def main(search: int | None, first_seed: int, runs: int, where: Where) -> None:
+def main(search: int | None, first_seed: int, runs: int, markdown: bool, where: Where) -> None:
     """Print the table, or the cases that fail."""
     if search is None:
-        click.echo(_measure(range(first_seed, first_seed + runs), where).text())
+        table = _measure(range(first_seed, first_seed + runs), where)
+        click.echo(table.markdown() if markdown else table.text())
     elif _search(range(first_seed, first_seed + search), where):
         sys.exit(1)
 

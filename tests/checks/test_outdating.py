@@ -36,7 +36,7 @@ REQUIRED = [
     "GOSSIPGROUPS_DIRECTORIES=250 ",
     "GOSSIPGROUPS_CALL_SCHEDULES=200 ",
     "sims.repair --search 400 ",
-    "sims.repair \n",
+    "sims.repair --markdown ",
     "tests/protocol/test_key_states.py ",
     "tests.calling.rules.grid --held-out ",
     "sims.calling --markdown ",

@@ -4,6 +4,7 @@ import click
 import pytest
 
 from checks.tables import MARKED_TABLE, filled
+from checks.task import OUTPUT
 from checks.tasks import TASKS
 from sims.calling import cost, faults
 from tests.checks.support import ROOT, write
@@ -28,9 +29,12 @@ def test_output_without_the_table_is_an_error(tmp_path):
 def test_marked_tables_have_the_headers_that_their_task_prints(tmp_path):
     tables = [cost.table({}, 1, 1), faults.table({}, "2.6", 1, 1)]
     write(tmp_path / "benchmark-calling.log", "\n".join(table.markdown() for table in tables))
+    (publisher,) = (task for task in TASKS if task.name == "tables")
     for path in (ROOT / "docs").rglob("*.md"):
         page = path.read_text("utf-8")
         names = [match["task"] for match in MARKED_TABLE.finditer(page)]
         assert len(names) == page.count("<!-- output of "), f"{path.name}: a marker has no table after it"
-        assert set(names) <= {task.name for task in TASKS}
+        assert set(names) <= {task.name for task in TASKS if task.published_by == "tables"}
+        logs = [f"{OUTPUT}/{name}.log" for name in names]
+        assert publisher.select_inputs(logs) == logs, "new output must outdate the tables"
         filled(page, tmp_path)
