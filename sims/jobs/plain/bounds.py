@@ -14,7 +14,6 @@ STABLE_TIME = 1.0
 MAX_HOLD = 64.0
 MAX_PENALTY = 256.0
 MAX_RETRY = 60.0
-TAKE_TIMEOUT, MAX_TAKE_TIMEOUT = 1.0, 3600.0
 BACKOFF_STEPS = 5
 """Probation lasts 0, 1, 4, 16 and then 64 s, and a penalty 1, 4, 16, 64 and then 256 s."""
 RETRY_STEPS = 7
@@ -52,11 +51,6 @@ def unnoticed(case: Case, kind: str) -> float:
     if kind == "block":
         return float("inf")  # only a `lease` detects a blocked event loop
     return detection(case) + (case.config.busy_timeout if kind == "busy" else 0.0)
-
-
-def extra_patience(misses: int) -> float:
-    """How much longer a member waits for its event loop to start a job, after that many misses in a row."""
-    return min(TAKE_TIMEOUT * 2.0**misses, MAX_TAKE_TIMEOUT) - TAKE_TIMEOUT
 
 
 def idle(case: Case, work: Work) -> float:

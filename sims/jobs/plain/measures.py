@@ -9,7 +9,7 @@ from math import inf
 from sims.harness.runs import overlapping
 from sims.jobs.plain import bounds
 from sims.jobs.plain.cases import SILENT, Case, Work
-from sims.jobs.plain.cluster import Cluster, Episode, JobRun
+from sims.jobs.plain.cluster import Cluster, JobRun
 from sims.jobs.readings import Interval, Reading, longest, without
 
 FROZEN = {"pause", "busy", "block"}
@@ -71,34 +71,13 @@ def _longest_gap(cluster: Cluster, work: Work, runs: Sequence[JobRun]) -> Interv
         episodes = cluster.episodes_of(run.host, SILENT | FROZEN)
         overdue = [(one.began + bounds.unnoticed(case, one.kind), one.ended) for one in episodes]
         covered += [] if run.is_doomed else without(run.started, run.ended, overdue)
-    # A member that freezes in the middle of a handover may hold the claim, which nobody can take.
+    # A member that becomes busy in the middle of a handover may hold the claim, which nobody can take.
     gaps = without(cluster.began, cluster.ended, covered)
     for one in cluster.episodes:
         if one.kind == "busy" and any(start <= one.began < end for start, end in gaps):
             covered.append((one.began, min(one.ended, one.began + bounds.unnoticed(case, "busy"))))
-        elif one.kind == "block":
-            covered += _extra_wait(cluster, work, one, gaps)
     gaps = without(cluster.began, cluster.ended, covered)
     return max(gaps, key=lambda gap: gap[1] - gap[0], default=(0, 0))
-
-
-def _extra_wait(cluster: Cluster, work: Work, block: Episode, gaps: Sequence[Interval]) -> list[Interval]:
-    """Return the part of a shard's first gap in a block that the member's earlier misses account for."""
-    patience = bounds.extra_patience(_misses_before(cluster, work, block))
-    starts = [max(start, block.began) for start, end in gaps if start < block.ended and block.began < end]
-    if not (patience and starts):
-        return []
-    return [(starts[0], min(block.ended, starts[0] + patience))]
-
-
-def _misses_before(cluster: Cluster, work: Work, block: Episode) -> int:
-    """Count the member's blocks since it last started the job, in which another member started it instead."""
-    earlier = [run for run in cluster.runs if run.work == work and run.started < block.began]
-    last_start = max((run.started for run in earlier if run.host == block.host), default=-inf)
-    return sum(
-        any(last_start <= one.began <= run.started <= one.ended for run in earlier)
-        for one in cluster.episodes_of(block.host, {"block"})
-    )
 
 
 def _overlaps(cluster: Cluster, runs: Sequence[JobRun]) -> Iterator[Reading]:
