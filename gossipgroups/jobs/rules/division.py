@@ -6,6 +6,8 @@ takes part, the rules that it lacks are ignored, so that all nodes still agree.
 
 from __future__ import annotations
 
+from functools import partial
+
 from gossipgroups.jobs.rules.balance import Candidate, Tier, assign, resolve
 from gossipgroups.jobs.rules.record import Participant, union
 from gossipgroups.protocol.ids import NodeId
@@ -37,24 +39,24 @@ class Division:
         best_tier = min((one.tier for one in self.candidates.values()), default=Tier.STEADY)
         return {node_id: one.weight for node_id, one in self.candidates.items() if one.tier is best_tier}
 
-    def targets(self) -> dict[NodeId, int]:
+    def targets(self, *, ties_by_rank: bool = False) -> dict[NodeId, int]:
         """Return the shards that each candidate should run."""
+        divide = partial(assign, self._count, ties_by_rank=ties_by_rank, caps_gains=self._caps_gains)
         candidates = tuple(self.candidates.values())
-        assignment = assign(self._count, candidates, caps_gains=self._caps_gains)
+        assignment = divide(candidates)
         if self.draining and self.count_idle(union(assignment)):
             # The limits leave too little room, so idle shards come before those that a drain still runs.
             drains = Candidate(self.draining, tier=Tier.SUSPECT)  # a suspect keeps exactly what it holds
-            assignment = assign(self._count, (*candidates, drains), caps_gains=self._caps_gains)[:-1]
+            assignment = divide((*candidates, drains))[:-1]
         return dict(zip(self.candidates, assignment, strict=True))
 
     def count_idle(self, assigned: int) -> int:
         """Return how many shards are neither among the `assigned` ones nor run by a draining node."""
         return self._count - (assigned | self.draining).bit_count()
 
-    def target_if_yielding(self, node_id: NodeId) -> int:
-        """Return the shards that a candidate would get if it left its ties to better ranked ones."""
-        index = self._index_of(node_id)
-        return assign(self._count, tuple(self.candidates.values()), index, caps_gains=self._caps_gains)[index]
+    def has_surplus(self, targets: dict[NodeId, int]) -> bool:
+        """Return whether any candidate runs a shard that is not among its targets."""
+        return any(one.running & ~targets[node_id] for node_id, one in self.candidates.items())
 
     def target_if_released(self, node_id: NodeId, shards: int) -> int:
         """Return the shards that a candidate would get if it did not wait for these."""

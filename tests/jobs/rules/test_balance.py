@@ -17,8 +17,8 @@ def divide(count, claims):
     return list(assign(count, tuple(Candidate(claim.running, claim.waiting) for claim in claims)))
 
 
-def shares(count, *candidates, yielding=None):
-    return [bits.bit_count() for bits in assign(count, candidates, yielding)]
+def shares(count, *candidates, ties_by_rank=False):
+    return [bits.bit_count() for bits in assign(count, candidates, ties_by_rank=ties_by_rank)]
 
 
 @st.composite
@@ -136,7 +136,7 @@ def test_suspect_keeps_exactly_what_it_holds():
 
 def test_yielding_holder_leaves_ties_to_a_better_rank():
     assert shares(1, Candidate(), Candidate(running=1)) == [0, 1]
-    assert shares(1, Candidate(), Candidate(running=1), yielding=1) == [1, 0]
+    assert shares(1, Candidate(), Candidate(running=1), ties_by_rank=True) == [1, 0]
 
 
 @st.composite
