@@ -198,17 +198,46 @@ async def test_member_that_takes_no_grants_gives_its_shards_to_others(
     assert (cluster.shares(), cluster.overlaps) == ({"a": 6, "b": 6}, 0)
 
 
-async def test_job_starts_even_if_its_only_event_loop_is_always_slow(cluster, autojump_clock, monkeypatch):
+def slow_down_new_calls(cluster, monkeypatch, get_delay):
     async def wake_later(wake):
-        await trio.sleep(5)
+        await trio.sleep(get_delay())
         wake()
 
     def create(self, job, wake, *rest, create=Offer.__init__):
         create(self, job, partial(cluster.processes.nursery.start_soon, wake_later, wake), *rest)
 
     monkeypatch.setattr(Offer, "__init__", create)
+
+
+async def test_job_starts_even_if_its_only_event_loop_is_always_slow(cluster, autojump_clock, monkeypatch):
+    slow_down_new_calls(cluster, monkeypatch, lambda: 5)
     await cluster.start("a", cluster.one, wait=60)
     assert cluster.starts == ["a"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("block", [3, 10, 30])
+async def test_shards_are_balanced_if_every_event_loop_is_slow(cluster, autojump_clock, monkeypatch, block):
+    slow_down_new_calls(cluster, monkeypatch, lambda: block - trio.current_time() % block)
+    for host in HOSTS:
+        await cluster.start(host, cluster.shards, wait=15 * block)
+    assert (cluster.shares(), cluster.overlaps) == (dict.fromkeys(HOSTS, 4), 0)
+
+
+@pytest.mark.long
+async def test_only_slow_member_stands_back_until_it_has_recovered(
+    cluster, autojump_clock, monkeypatch, caplog
+):
+    block = 20
+    await cluster.start("a", cluster.shards, wait=10)
+    slow_down_new_calls(cluster, monkeypatch, lambda: block - trio.current_time() % block)
+    await cluster.start("b", cluster.shards, wait=300)
+    assert cluster.shares() == {"a": 12}
+    assert len(cluster.starts) == 12 + 3 * 6
+    assert count_containing(warnings_in(caplog), "other members go first") == 1
+    block = 0.25
+    await trio.sleep(70)
+    assert (cluster.shares(), cluster.overlaps) == ({"a": 6, "b": 6}, 0)
 
 
 @pytest.mark.long
