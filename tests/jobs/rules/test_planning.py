@@ -25,6 +25,19 @@ def test_candidate_outside_the_best_tier_postpones_nothing(other):
     assert claimant.claim.stopping == 0b1100
 
 
+@pytest.mark.parametrize("fault", [{"penalty": 1}, {"is_unresponsive": True}])
+def test_faulty_member_does_not_replace_the_only_healthy_one(fault):
+    faulty = peer(SHARDS, **fault)
+    claimant, local = holding(SHARDS, [faulty])
+    draining = local._replace(is_candidate=False, drain_at=40.0)
+    for now in (5.0, 10.0):
+        claimant.step([faulty], draining, now)
+    assert claimant.claim.running == 0b1111
+    for now in (11.0, 12.0):
+        claimant.step([faulty, peer(SHARDS, b"new", is_new=True)], draining, now)
+    assert claimant.claim.stopping == 0b1111
+
+
 def test_only_the_first_of_several_changes_of_weight_postpones_the_moves():
     claimant, local = holding(SHARDS, [peer(SHARDS, running=0b0011)])
     for now, weight, stopping in ((5.0, 3, 0), (5.5, 4, 0), (6.0, 3, 0b1000)):
