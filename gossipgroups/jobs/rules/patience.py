@@ -10,56 +10,92 @@ from __future__ import annotations
 from collections.abc import Collection
 from math import inf
 
+from gossipgroups.jobs.rules.probation import GROWTH
 from gossipgroups.jobs.rules.record import MAX_HOLD, Participant
 from gossipgroups.protocol.backoff import backoff
+from gossipgroups.protocol.ids import NodeId
 
 TAKE_TIMEOUT, MAX_TAKE_TIMEOUT = 1.0, 3600.0
 """The range of the time, in seconds, in which the application must take a grant."""
-TOLERATED_DELAY = 4.0
+TOLERATED_MISSES = 3
+TOLERATED_DELAY = backoff(TOLERATED_MISSES - 1, initial=TAKE_TIMEOUT, maximum=MAX_TAKE_TIMEOUT)
 """The longest wait, in seconds, for a shard that another member could start."""
-RECOVERY_TIME = MAX_HOLD
-"""Seconds without a longer delay after which a node stops standing back."""
 POLL_INTERVAL = 1.0
 """Seconds between the wakeups with which a node that stands back measures its application's delay."""
 
 
+class Recovery:
+    """Polls an application until it has run for a number of seconds without a long delay."""
+
+    def __init__(self, seconds: float, now: float) -> None:
+        self.is_complete = False
+        self.poll_at = now
+        self._seconds = seconds
+        self._late_at = now
+        self._asked_at = now
+        """The time of the oldest poll that may be unanswered."""
+
+    def poll(self, responded_at: float, now: float) -> None:
+        """Judge the earlier polls by the application's latest response. The caller then wakes it again."""
+        self.poll_at = now + POLL_INTERVAL
+        if responded_at >= self._asked_at:
+            self._asked_at = now
+            self.is_complete = responded_at - self._late_at >= self._seconds
+        elif now - self._asked_at >= TOLERATED_DELAY:
+            self._late_at = now
+
+
 class Patience:
-    """The grants of one job that this node's application has missed in succession."""
+    """The grants of one job that this node's application has missed since it last took one."""
 
     def __init__(self) -> None:
-        self.stands_back = False
+        self.deadline = inf
+        self.must_poll = False
+        """Whether the application must be woken after the last `step`."""
         self._misses = 0
-        self._has_slow_peer = False
-        """Whether another member has also been unresponsive since the first of these misses."""
-        self._late_at = -inf
-        """When the application was last known to be blocked."""
+        self._slow_peers: set[NodeId] = set()
+        """The candidates that have been unresponsive at some time since the first of these misses."""
+        self._recovery: Recovery | None = None
+
+    @property
+    def stands_back(self) -> bool:
+        """Whether other members should gain shards first."""
+        return self._recovery is not None and not self._recovery.is_complete
 
     @property
     def timeout(self) -> float:
         """Seconds in which the application must take its next grant."""
+        if self._recovery is not None and self._recovery.is_complete:
+            return TOLERATED_DELAY
         return backoff(self._misses, initial=TAKE_TIMEOUT, maximum=MAX_TAKE_TIMEOUT)
 
-    def add_miss(self, now: float) -> None:
+    def add_miss(self) -> None:
         """Record that a grant was taken back."""
         self._misses += 1
-        self._late_at = now
-
-    def reset(self) -> None:
-        """Forget the misses, because the application works again."""
-        self.stands_back = False
-        self._misses = 0
-        self._has_slow_peer = False
+        self._recovery = None
 
     def step(self, others: Collection[Participant], responded_at: float, now: float) -> None:
-        """Update `stands_back`, given when the application last looked for grants."""
+        """Begin, continue or end standing back, given when the application last looked for grants."""
+        self.deadline, self.must_poll = inf, False
         if not self._misses:
             return
-        candidates = [other.claim for other in others if other.claim.is_candidate]
-        self._has_slow_peer |= any(claim.is_unresponsive for claim in candidates)
-        has_prompt_peers = bool(candidates) and not self._has_slow_peer
-        self.stands_back = has_prompt_peers and self.timeout > TOLERATED_DELAY
-        # The application is polled only while the node stands back, so no other time counts as recovery.
-        if not self.stands_back or now - responded_at > TOLERATED_DELAY:
-            self._late_at = now
-        elif responded_at - self._late_at >= RECOVERY_TIME:
-            self.reset()
+        peers = {other.node_id: other.claim for other in others if other.claim.is_candidate}
+        self._slow_peers &= peers.keys()
+        self._slow_peers |= {node_id for node_id, claim in peers.items() if claim.is_unresponsive}
+        is_only_slow_member = bool(peers) and not self._slow_peers
+        if is_only_slow_member and self._misses >= TOLERATED_MISSES:
+            self._await_recovery(responded_at, now)
+        else:
+            self._recovery = None
+
+    def _await_recovery(self, responded_at: float, now: float) -> None:
+        if self._recovery is None:
+            # The first is short, because a process may only have been slow to start up.
+            relapses = self._misses - TOLERATED_MISSES
+            seconds = backoff(relapses, initial=TOLERATED_DELAY, maximum=MAX_HOLD, factor=GROWTH)
+            self._recovery = Recovery(seconds, now)
+        if self.stands_back:
+            self.must_poll = now >= self._recovery.poll_at
+            if self.must_poll:
+                self._recovery.poll(responded_at, now)
+            self.deadline = self._recovery.poll_at

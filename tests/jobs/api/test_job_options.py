@@ -236,7 +236,7 @@ async def test_only_slow_member_stands_back_until_it_has_recovered(
     assert len(cluster.starts) == 12 + 3 * 6
     assert count_containing(warnings_in(caplog), "other members go first") == 1
     block = 0.25
-    await trio.sleep(70)
+    await trio.sleep(10)
     assert (cluster.shares(), cluster.overlaps) == ({"a": 6, "b": 6}, 0)
 
 

@@ -1,5 +1,7 @@
 """A member whose event loop keeps missing grants lets others go first, unless they are slow too."""
 
+from math import inf
+
 import pytest
 
 from gossipgroups.jobs.rules.patience import Patience
@@ -12,7 +14,7 @@ PROMPT = [peer(SHARDS)]
 def after_misses(count, others=PROMPT):
     patience = Patience()
     for _ in range(count):
-        patience.add_miss(0.0)
+        patience.add_miss()
         patience.step(others, responded_at=0.0, now=0.0)
     return patience
 
@@ -35,13 +37,39 @@ def test_member_stops_standing_back_once_another_has_been_slow():
         assert (patience.timeout, patience.stands_back) == (8, False)
 
 
-@pytest.mark.parametrize(("interval", "recovers_at"), [(1, 64), (4, 64), (6, None), (100, None)])
-def test_member_recovers_only_after_a_minute_without_a_long_delay(interval, recovers_at):
-    patience = after_misses(3)
-    for now in range(1, 300):
-        patience.step(PROMPT, responded_at=now - now % interval, now=now)
-        has_recovered = recovers_at is not None and now >= recovers_at
-        assert (patience.timeout, patience.stands_back) == ((1, False) if has_recovered else (8, True))
+def test_slow_peer_counts_only_until_it_leaves():
+    patience = after_misses(3, [*PROMPT, peer(SHARDS, b"slow", is_unresponsive=True)])
+    assert not patience.stands_back
+    patience.step(PROMPT, responded_at=1.0, now=1.0)
+    assert patience.stands_back
+
+
+def time_of_recovery(patience, is_blocked):
+    """Play an application that answers a poll as soon as it is not blocked."""
+    responded_at, is_asked = 0.0, False
+    for now in (tick / 4 for tick in range(1, 1000)):
+        patience.step(PROMPT, responded_at, now)
+        if not patience.stands_back:
+            return now
+        is_asked |= patience.must_poll
+        if is_asked and not is_blocked(now):
+            responded_at, is_asked = now, False
+    return None
+
+
+@pytest.mark.parametrize(("misses", "seconds"), [(3, 4), (4, 16), (5, 64), (50, 64)])
+def test_recovery_takes_longer_after_each_relapse(misses, seconds):
+    patience = after_misses(misses)
+    assert seconds <= time_of_recovery(patience, lambda now: False) <= seconds + 1
+    patience.step(PROMPT, responded_at=70.0, now=500.0)
+    assert (patience.timeout, patience.must_poll, patience.deadline) == (4, False, inf)
+
+
+@pytest.mark.parametrize("phase", [0, 0.25, 0.5, 0.75])
+@pytest.mark.parametrize(("block", "recovers"), [(1, True), (3.75, True), (5, False), (13, False)])
+def test_only_long_blocks_prevent_a_recovery(block, recovers, phase):
+    recovered_at = time_of_recovery(after_misses(5), lambda now: (now + phase) % 14 < block)
+    assert (recovered_at is not None) == recovers
 
 
 @pytest.mark.extended
