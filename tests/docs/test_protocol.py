@@ -380,7 +380,8 @@ def test_limits_table_matches_code() -> None:
 def test_every_field_named_in_the_text_exists() -> None:
     prose = re.sub(r"^```.*?^```$|`\w+/[\w/.]*`", "", DOCUMENT, flags=re.M | re.S)  # no code or paths
     named = set(re.findall(r"(?<![.\w])[a-z]+(?:_[a-z]+)+\b", prose))  # no modules
-    known = {field.name for field in fields(Config)} | {"digest_size", "join_timeout", "max_moves"}
+    known = {field.name for field in fields(Config)} | {"digest_size", "join_timeout"}
+    known |= {"max_moves", "min_members"}  # options of a job
     known |= {"on_ready", "start_alone"}  # options of a coordinator
     known |= {name for names in REGISTER_FIELDS.values() for name in names}
     assert {"probe_period", "settle_retry", "forget_after"} <= named <= known

@@ -119,6 +119,32 @@ def test_only_a_node_that_runs_shards_publishes_its_hold(job, hold):
     assert claimant.claim.hold == hold
 
 
+@pytest.mark.parametrize(("lead", "cancelled"), [(1, 0b0110), (-1, 0)])
+def test_run_yields_to_a_later_one_that_min_members_has_ended(lead, cancelled):
+    claimant, local = running(SHARDS)
+    other = peer(SHARDS, is_candidate=False, interrupted=0b0110, epoch=claimant.claim.epoch + lead)
+    claimant.step([other], local, 5.0)
+    assert (claimant.claim.stopping, claimant.overlap) == (cancelled, cancelled)
+
+
+def test_superseded_shard_restarts_only_once():
+    claimant, _ = running(SINGLE)
+    other = peer(SINGLE, is_candidate=False, interrupted=1, epoch=100, fence=100)
+    for now in range(5, 15):
+        claimant.step([other], CANDIDATE._replace(converged=claimant.claim.version), now)
+    assert (claimant.claim.running, claimant.tokens[0].value) == (1, 101)
+
+
+@pytest.mark.parametrize(("lacks_members", "interrupted"), [(True, 0b1111), (False, 0)])
+def test_shards_that_min_members_cancels_are_published_until_the_next_start(lacks_members, interrupted):
+    claimant, _ = running(SHARDS)
+    claimant.step([], CANDIDATE._replace(is_candidate=False, lacks_members=lacks_members), 5.0)
+    claimant.step([], CANDIDATE, 6.0)
+    assert (claimant.claim.waiting, claimant.claim.interrupted) == (0b1111, interrupted)
+    claimant.step([], CANDIDATE._replace(converged=claimant.claim.version), 7.0)
+    assert (claimant.claim.running, claimant.claim.interrupted) == (0b1111, 0)
+
+
 def test_run_that_starts_on_an_isolated_node_has_the_lowest_epoch():
     claimant, _ = holding(SINGLE, [], CANDIDATE._replace(node=NodeConditions(is_minority=True)))
     assert (claimant.claim.running, claimant.claim.epoch) == (1, 0)
