@@ -68,6 +68,8 @@ class Episode:
     host: str
     began: float
     ended: float = inf
+    is_even_split: bool = False
+    """Whether it isolates one of only two members, so that neither can tell which one is cut off."""
 
 
 class Cluster:
@@ -263,10 +265,16 @@ class Cluster:
     def _affected(self, kind: str) -> list[str]:
         return [one.host for one in self.episodes if one.kind == kind and one.ended == inf]
 
+    def _group_size(self) -> int:
+        """Return the number of hosts that have not left gracefully."""
+        return sum(member.has_crashed or not member.exited.is_set() for member in self._members.values())
+
     async def _repeat(self, fault: Fault) -> None:
         for number in range(fault.times):
             await trio.sleep(fault.up if number else fault.at)
-            self.episodes.append(episode := Episode(fault.kind, fault.host, now()))
+            is_even_split = fault.kind == "isolate" and self._group_size() == 2
+            episode = Episode(fault.kind, fault.host, now(), is_even_split=is_even_split)
+            self.episodes.append(episode)
             await self._inject(fault.kind, fault.host, fault.down)
             episode.ended = now()
             if fault.kind == "isolate":

@@ -87,10 +87,18 @@ def _overlaps(cluster: Cluster, runs: Sequence[JobRun]) -> Iterator[Reading]:
             yield Reading("overlap", 1, 0, (old, new))
         # A successor with a fault of its own may be unknown to the older run, or be cut off itself.
         if all(fault.host != new.host for fault in cluster.case.faults):
-            away = [(one.began, one.ended) for one in cluster.episodes_of(old.host, SILENT | FROZEN)]
-            lasted = longest(without(new.started, old.ended, away))
-            survived = old.ended >= cluster.ended
-            yield Reading("stale", inf if survived else lasted, bounds.reunion(cluster.case), (old, new))
+            yield _check_stale(cluster, old, new)
+
+
+def _check_stale(cluster: Cluster, old: JobRun, new: JobRun) -> Reading:
+    """The older run ends soon after its member is back. After an even split, either run may end."""
+    away = cluster.episodes_of(old.host, SILENT | FROZEN)
+    causes = [one for one in away if one.began <= new.started]
+    was_even_split = bool(causes) and causes[-1].is_even_split
+    resolved = min(old.ended, new.ended) if was_even_split else old.ended
+    lasted = longest(without(new.started, resolved, [(one.began, one.ended) for one in away]))
+    survived = resolved >= cluster.ended
+    return Reading("stale", inf if survived else lasted, bounds.reunion(cluster.case), (old, new))
 
 
 def _may_overlap(cluster: Cluster, old: JobRun, new: JobRun) -> bool:
