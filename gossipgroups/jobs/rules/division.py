@@ -34,13 +34,13 @@ class Division:
         """Return whether any candidate is in this tier."""
         return any(candidate.tier is tier for candidate in self.candidates.values())
 
-    def best_tier(self) -> Tier:
-        """Return the tier of the most eligible candidates."""
-        return min((one.tier for one in self.candidates.values()), default=Tier.STEADY)
+    def faulty_candidates(self) -> set[NodeId]:
+        """Return the candidates that have failed or are suspected."""
+        return {node_id for node_id, one in self.candidates.items() if one.tier >= Tier.FAILED}
 
     def best_weights(self) -> dict[NodeId, int]:
         """Return the candidates in the best tier, and their weights."""
-        best_tier = self.best_tier()
+        best_tier = min((one.tier for one in self.candidates.values()), default=Tier.STEADY)
         return {node_id: one.weight for node_id, one in self.candidates.items() if one.tier is best_tier}
 
     def targets(self, *, ties_by_rank: bool = False) -> dict[NodeId, int]:

@@ -1,5 +1,6 @@
 """Which shards a candidate gives up, and when, stepped by hand."""
 
+from itertools import product
 from math import inf
 
 import pytest
@@ -36,6 +37,23 @@ def test_faulty_member_does_not_replace_the_only_healthy_one(fault):
     for now in (11.0, 12.0):
         claimant.step([faulty, peer(SHARDS, b"new", is_new=True)], draining, now)
     assert claimant.claim.stopping == 0b1111
+
+
+STATES = {"steady": {}, "new": {"is_new": True}, "failed": {"penalty": 1}, "slow": {"is_unresponsive": True}}
+
+
+@pytest.mark.parametrize("before", ["absent", *STATES])
+def test_drain_waits_only_for_lack_of_an_additional_or_recovered_member(before):
+    """In particular, a replacement on which a shard raises must not stall the handover."""
+    for during in product(STATES, repeat=2):
+        claimant, local = holding(SHARDS, [] if before == "absent" else [peer(SHARDS, **STATES[before])])
+        draining = local._replace(is_candidate=False, drain_at=40.0)
+        first, then = (peer(SHARDS, **STATES[state]) for state in during)
+        claimant.step([first], draining, 1.1)
+        for now in (1.2, 5.0, 10.0):
+            claimant.step([then], draining, now)
+        was_always_faulty = {before, *during} <= {"failed", "slow"}
+        assert bool(claimant.claim.running) == (before == "steady" or was_always_faulty), during
 
 
 def test_only_the_first_of_several_changes_of_weight_postpones_the_moves():
