@@ -145,6 +145,15 @@ def test_run_yields_to_a_later_one_that_min_members_has_ended(lead, cancelled):
     assert (claimant.claim.stopping, claimant.overlap) == (cancelled, cancelled)
 
 
+def test_job_that_has_returned_is_superseded_only_when_it_is_called_again():
+    claimant, _ = running(SINGLE)
+    other = peer(SINGLE, interrupted=1, epoch=100, fence=100)
+    claimant.step([other], CANDIDATE._replace(has_returned=True), 5.0)
+    assert claimant.claim.running
+    claimant.step([other], CANDIDATE, 6.0)
+    assert not claimant.claim.running
+
+
 def test_superseded_shard_restarts_only_once():
     claimant, _ = running(SINGLE)
     other = peer(SINGLE, is_candidate=False, interrupted=1, epoch=100, fence=100)
