@@ -5,7 +5,7 @@
 
 import pytest
 
-from sims.jobs import Case, Fault, Work, check
+from sims.jobs import Case, Fault, Majority, Work, check
 from sims.jobs.plain.cases import LONG_FAULT, SCENARIOS, draw
 
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("untraced")]
@@ -48,6 +48,13 @@ CASES = {
 @pytest.mark.parametrize("name", CASES)
 def test_bounds_hold(name):
     check(CASES[name])
+
+
+@pytest.mark.parametrize("lifetime", [4.0, 4.5, 5.0, 5.5, 6.0, 6.5, 7.0, 7.5])
+def test_bounds_hold_if_successors_are_lost_while_they_wait_for_votes(lifetime):
+    """The lifetimes end before, at and after the expiry of the promises to the first owner."""
+    work = Work(shards=3, majority=Majority(of=3))
+    check(Case(jobs=(work,), faults=(Fault("vanish", "b", down=4, up=lifetime, times=3),)))
 
 
 def test_case_is_replayed_exactly_from_its_repr():
