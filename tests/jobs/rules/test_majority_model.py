@@ -152,7 +152,9 @@ MUTATIONS = {
 @pytest.mark.usefixtures("untraced_test")
 @pytest.mark.parametrize("rule", MUTATIONS)
 @pytest.mark.harness
+@pytest.mark.timeout(1800)
 def test_model_finds_an_overlap_without_a_rule(rule, monkeypatch):
+    """Only about one run in 500 exposes "refusals count", so a short search would depend on its seeds."""
     mutate(monkeypatch, *MUTATIONS[rule])
     with pytest.raises(AssertionError, match=r"runs overlap|tokens do not increase"):
-        sum(Model(seed).run().starts for seed in range(300))
+        sum(Model(seed).run().starts for seed in range(3000))
