@@ -10,7 +10,8 @@ import pytest
 
 from gossipgroups.protocol import anti_entropy
 from gossipgroups.protocol.anti_entropy import HASHES_PER_MESSAGE, Reconciler
-from sims.repair.cases import Case, draw
+from gossipgroups.testing import Constant
+from sims.repair.cases import CHANGES, LINES, SHORT_QUEUE, Case, draw
 from sims.repair.run import run
 from tests.jobs.rules.mutation import mutate
 from tests.support.released_nodes import importer_of
@@ -44,6 +45,17 @@ def test_replicas_converge_if_one_side_runs_0_9_0(seed):
 def test_updates_on_both_sides_converge_beside_0_9_0(old_node):
     case = Case(1000, 1000, capability_bytes=500)
     assert run(case, {old_node: importer_of(RELEASE_0_9_0)}).is_repaired
+
+
+@pytest.mark.parametrize("seed", defer(range(6), to="extended", keep=range(2)))
+@pytest.mark.parametrize(
+    ("cut", "round_trip"), [(15, 0.001), (0, 0.3)], ids=["after a cut", "on a distant link"]
+)
+def test_own_repairs_do_not_keep_a_node_from_serving_0_9_0(cut, round_trip, seed, monkeypatch):
+    """After a cut, the first seed takes each reply for a download. On a distant link, replies overlap."""
+    monkeypatch.setitem(LINES, "narrow", SHORT_QUEUE.but(latency=Constant(round_trip / 2)))
+    case = Case(1800, 1800, CHANGES, capability_bytes=400, has_own_groups=True, cut=cut, line="narrow")
+    assert run(replace(case, seed=seed), {1: importer_of(RELEASE_0_9_0)}).is_repaired
 
 
 DIFFERENCES = {
