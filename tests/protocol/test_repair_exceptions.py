@@ -1,5 +1,7 @@
 """Each exception to the progress of repairs that `anti_entropy.py` names: what differs, and until when."""
 
+from dataclasses import replace
+
 import pytest
 
 from gossipgroups.config import TARGET_DATAGRAM_BYTES
@@ -138,14 +140,19 @@ def test_path_must_deliver_two_full_datagrams(line, is_repaired, is_start, monke
     assert run(case).is_repaired is is_repaired
 
 
-@pytest.mark.long
-@pytest.mark.parametrize(
-    "old_nodes", [(), pytest.param((1,), marks=pytest.mark.extended)], ids=["upgraded", "0.9.0"]
+LARGE_START = Case(
+    1778, 1778, capability_bytes=208, id_bytes=255, has_own_groups=True, is_start=True, line="short queue"
 )
-def test_large_start_behind_a_short_queue_stalls_if_the_new_process_runs_0_9_0(old_nodes):
-    """It ignores the seed's hashes until an ack gets through, which the queue always drops."""
-    case = Case(
-        1778, 1778, capability_bytes=208, id_bytes=255, has_own_groups=True, is_start=True, line="short queue"
-    )
-    outcome = run(case, dict.fromkeys(old_nodes, importer_of("8b341762")))
-    assert outcome.is_repaired == (not old_nodes)
+
+
+@pytest.mark.long
+def test_large_start_behind_a_short_queue_completes():
+    assert run(LARGE_START).is_repaired
+
+
+@pytest.mark.long
+@pytest.mark.extended
+def test_large_start_behind_a_short_queue_can_stall_if_the_new_process_runs_0_9_0():
+    """It ignores the seed's hashes until an ack gets through, and the queue drops nearly every ack."""
+    outcomes = (run(replace(LARGE_START, seed=seed), {1: importer_of("8b341762")}) for seed in range(12))
+    assert any(not outcome.is_repaired for outcome in outcomes)
