@@ -19,6 +19,8 @@ from tests.calling.rules.grid.world import World
 
 MIN_CALLS = 2000
 """A row is repeated with other seeds until it has this many calls."""
+CONFIRMING_SEEDS = 12
+"""A new shortfall counts if the means of this many seeds have it. A figure can vary fourfold by chance."""
 KNOWN_SHORTFALLS = {
     # The choice ignores latency, which varies widely between an agent's requests.
     "slower": ("p99",),
@@ -162,16 +164,19 @@ def find_shortfalls(own, references, row):
 
 
 def judge(row, seed, policy=Ours):
-    """Return the figures of the rules and of the references, and the shortfalls that three seeds confirm."""
-    own_runs, reference_runs = [], {who: [] for who in REFERENCES}
-    for repeat in range(3):
-        own_runs.append(measure(policy, row, f"{seed} {repeat}"))
-        for who, reference in REFERENCES.items():
-            reference_runs[who].append(measure(reference, row, f"{seed} {repeat}"))
-        own, references = means(own_runs), {who: means(runs) for who, runs in reference_runs.items()}
-        if not (shortfalls := find_shortfalls(own, references, row)):
+    """Return the figures of the rules and of the references, and the shortfalls."""
+    for count in (1, CONFIRMING_SEEDS):
+        seeds = [f"{seed} {repeat}" for repeat in range(count)]
+        own = _measure_with_each(policy, row, seeds)
+        references = {who: _measure_with_each(rival, row, seeds) for who, rival in REFERENCES.items()}
+        shortfalls = find_shortfalls(own, references, row)
+        if not without_known(shortfalls, row):
             break
     return own, references, shortfalls
+
+
+def _measure_with_each(policy, row, seeds):
+    return means([measure(policy, row, seed) for seed in seeds])
 
 
 def without_known(shortfalls, row):
