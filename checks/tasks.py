@@ -141,14 +141,14 @@ def _searches() -> Iterator[Task]:
     yield Task(
         "search-job-guarantees",
         "HYPOTHESIS_PROFILE=random GOSSIPGROUPS_JOB_SCHEDULES=1000 "
-        "python -m pytest tests/jobs/rules/test_guarantees.py",
-        (ALL_CODE_BUT_CALLING,),
+        "python -m pytest -n 2 --dist worksteal tests/jobs/rules/test_guarantees.py",
+        (*SIMULATION, TEST_SUPPORT, code("tests/jobs/__init__.py", "tests/jobs/rules/")),
     )
     yield Task(
         "search-directories",
         "HYPOTHESIS_PROFILE=random GOSSIPGROUPS_DIRECTORIES=250 "
         "python -m pytest -n 2 tests/conformance/test_directories.py",
-        (ALL_CODE_BUT_CALLING,),
+        (*SIMULATION, TEST_SUPPORT, code("tests/conformance/")),
     )
     yield Task(
         "search-keys",
