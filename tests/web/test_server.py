@@ -52,11 +52,13 @@ from http.client import HTTPConnection
 from gossipgroups.web.server import Server
 
 def check(wildcard, port, *hosts):
-    assert Server(f"{wildcard}:{port}").url == f"http://127.0.0.1:{port}/"
+    server = Server(f"{wildcard}:{port}")
+    assert server.url == f"http://127.0.0.1:{port}/"
     for host in hosts:
         connection = HTTPConnection(host, port)
         connection.request("GET", "/live")
         assert connection.getresponse().status == 200
+    server.stop()  # a thread that is still in uvloop can crash the interpreter's exit
 
 check("0.0.0.0", 8080, "127.0.0.1")
 check("[::]", 8081, "127.0.0.1", "::1")
