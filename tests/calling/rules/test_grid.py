@@ -27,5 +27,6 @@ def test_rules_are_not_clearly_worse_than_a_reference(row):
 
 def test_grid_finds_rules_that_avoid_nobody(monkeypatch):
     monkeypatch.setattr(Health, "is_avoided", lambda self, now, calls_elsewhere: False)
-    _, _, shortfalls = judge(next(row for row in TUNING if str(row) == "503 busy"), seed="1")
+    row = next(row for row in TUNING if str(row) == "503 busy")
+    _, _, shortfalls = judge(row, seed="1", seed_counts=(1, 12))
     assert "failed" in shortfalls

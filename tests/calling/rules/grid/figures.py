@@ -19,8 +19,11 @@ from tests.calling.rules.grid.world import World
 
 MIN_CALLS = 2000
 """A row is repeated with other seeds until it has this many calls."""
-CONFIRMING_SEEDS = 12
-"""A new shortfall counts if the means of this many seeds have it. A figure can vary fourfold by chance."""
+SEED_COUNTS = (1, 12, 100)
+"""A new shortfall counts if the means have it with each of these numbers of seeds.
+
+False warnings come in bursts: their standard deviation can exceed their limit, which 12 seeds cannot resolve.
+"""
 KNOWN_SHORTFALLS = {
     # The choice ignores latency, which varies widely between an agent's requests.
     "slower": ("p99",),
@@ -163,9 +166,9 @@ def find_shortfalls(own, references, row):
     return found
 
 
-def judge(row, seed, policy=Ours):
+def judge(row, seed, policy=Ours, seed_counts=SEED_COUNTS):
     """Return the figures of the rules and of the references, and the shortfalls."""
-    for count in (1, CONFIRMING_SEEDS):
+    for count in seed_counts:
         seeds = [f"{seed} {repeat}" for repeat in range(count)]
         own = _measure_with_each(policy, row, seeds)
         references = {who: _measure_with_each(rival, row, seeds) for who, rival in REFERENCES.items()}
