@@ -90,11 +90,23 @@ def _first_checks() -> Iterator[Task]:
 
 
 def _suites() -> Iterator[Task]:
-    for environment in (
-        *("oldest", "macos-sockets", "py312", "py314", "py315"),
-        *("released-py311", "released-py315", "wheels"),
-    ):
+    for environment in ("oldest", "macos-sockets", "py312", "py314", "py315"):
         yield Task(environment, f"{TOX} {environment}", (ALL_CODE,))
+
+    shared = (LIBRARY, SIMULATOR, TEST_SUPPORT)
+    for environment in ("released-py311", "released-py315"):
+        # Their tests come from git's history, not from the checkout.
+        yield Task(
+            environment,
+            f"{TOX} {environment}",
+            (*shared, SCORECARD, code("tests/compat/__init__.py", "tests/compat/released_tests.py")),
+        )
+    installed_tests = code("tests/installed.py", "tests/api/", "tests/conformance/", "tests/transport/")
+    yield Task(
+        "wheels",
+        f"{TOX} wheels",
+        (*shared, installed_tests, code("tests/wheels.py", "examples/property_test.py")),
+    )
     for environment in ("green-py313", "green-oldest", "compiled"):
         yield Task(environment, f"{TOX} {environment}", (ALL_CODE_BUT_CALLING,))
 

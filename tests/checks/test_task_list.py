@@ -18,6 +18,7 @@ from checks.ledger import list_checkout
 from checks.task import STATE
 from checks.tasks import EXPERIMENTS, LARGE_EXPERIMENTS, TASKS
 from sims.experiments import NAMES
+from tests import installed
 from tests.checks.support import ROOT
 from tests.test_architecture import imports
 
@@ -137,6 +138,8 @@ def test_inputs_include_everything_that_the_command_imports(task):
     entries = [path_of(main_of(module)) for module, _ in calls_of(task) if module != "pytest"]
     entries += [word for _, arguments in calls_of(task) for word in arguments if word in sources()]
     entries += [path for path in sources() if path.startswith(f"tests/{task.name}/")]
+    if task.name == "wheels":
+        entries += [path_of(installed.__name__), *installed.QUICK]
     assert entries
     imported = {path for path in files_imported_from(entries) if sources()[path].strip()}
     assert sorted(imported - set(task.select_inputs(imported))) == []
