@@ -91,11 +91,16 @@ def _overlaps(cluster: Cluster, runs: Sequence[JobRun]) -> Iterator[Reading]:
 
 
 def _check_stale(cluster: Cluster, old: JobRun, new: JobRun) -> Reading:
-    """The older run ends soon after its member is back. After an even split, either run may end."""
+    """The older run ends soon after its member is back.
+
+    Either run may end after an even split, or if the successor drains, because it may leave before they meet.
+    """
     away = cluster.episodes_of(old.host, SILENT | FROZEN)
     causes = [one for one in away if one.began <= new.started]
     was_even_split = bool(causes) and causes[-1].is_even_split
-    resolved = min(old.ended, new.ended) if was_even_split else old.ended
+    absences = cluster.episodes_of(new.host, {"absent"})
+    has_drained = any(one.began <= new.ended and one.ended == inf for one in absences)
+    resolved = min(old.ended, new.ended) if was_even_split or has_drained else old.ended
     lasted = longest(without(new.started, resolved, [(one.began, one.ended) for one in away]))
     survived = resolved >= cluster.ended
     return Reading("stale", inf if survived else lasted, bounds.reunion(cluster.case), (old, new))

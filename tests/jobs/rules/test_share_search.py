@@ -19,6 +19,12 @@ CASES = {
     "deadline": replace(PAIR, load=4, max_moves=1, drains=(Drain("a", deadline=2),)),
     "reweighed": replace(PAIR, reweighs=(Reweigh("a", 3),)),
     "takeover": replace(PAIR, load=8, max_moves=1, faults=(Fault("crash", "a", down=9),)),
+    "successor leaves during a cut": ShareCase(
+        "abc",
+        (Work(shards=9),),
+        (Fault("isolate", "b", down=12, at=0.5),),
+        drains=(Drain("c", 25), Drain("a", 3, at=7)),
+    ),
 }
 MUTATIONS = {
     "overlap": ("replaced", Claimant.step, "& local.busy", "& local.busy * (not own.drain)"),
