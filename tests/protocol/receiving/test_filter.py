@@ -185,6 +185,7 @@ class Rig:
         source: Address | None = None,
         now: float = 0.0,
         new_address: Address | None = None,
+        size: int = 1000,
     ) -> str | None:
         """Pass a datagram to the filter, and return the drop reason or `None`."""
         if number is None:
@@ -193,7 +194,7 @@ class Rig:
         message = Message(an_id(sender), to, number, list(sections))
         try:
             self.filter.check_replay(Header(*message[:3]))
-            self.filter.accept(message, source or an_address(sender), 1000, now, new_address)
+            self.filter.accept(message, source or an_address(sender), size, now, new_address)
         except BadPacket as error:
             return error.reason
         return None
@@ -463,6 +464,28 @@ def test_sequence_number_zero_is_rejected() -> None:
     assert rig.deliver(1, number=1) is None
     rig.filter.forget(an_id(1))
     assert rig.deliver(7, Proof(rig.filter._cookies.make(a_peer(7), 0.0)), number=0) == "replayed"
+
+
+def rig_that_has_forgotten_a_sender():
+    rig = Rig()
+    rig.deliver(2)
+    rig.filter.forget(an_id(2))
+    return rig
+
+
+def test_new_sender_with_a_register_is_challenged_whatever_the_size_of_its_datagram():
+    for size in range(1, 100):
+        rig = rig_that_has_forgotten_a_sender()
+        assert rig.deliver(1, size=size) == UNPROVED
+        assert rig.challenged() == [a_peer(1)]
+
+
+def test_short_datagrams_cause_one_challenge_per_second_and_none_to_their_source():
+    rig = rig_that_has_forgotten_a_sender()
+    for now, challenged in ((0.0, [a_peer(1)]), (0.9, []), (1.0, [a_peer(1)])):
+        for registered_or_unknown in (1, 5):
+            assert rig.deliver(registered_or_unknown, source=an_address(9), size=30, now=now) == UNPROVED
+        assert rig.challenged() == challenged
 
 
 def test_unknown_sender_must_prove_freshness_without_encryption() -> None:
