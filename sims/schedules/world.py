@@ -111,6 +111,8 @@ class World:
         self._free_hosts: list[str] = []
         """Released IP addresses, oldest first."""
         self._behind: dict[int, float] = {}
+        self._clone_numbers: dict[NodeId, int] = {}
+        """The highest sequence number that each node's killed clones have used."""
 
     @property
     def tally(self) -> Counter[str]:
@@ -315,7 +317,24 @@ class World:
             self.checks.check_final_limits(process)
         self.checks.check_durability(self.running.values())
         if self.applications.askers:  # other schedules keep the trace that they had in earlier releases
+            self._wait_for_overtaken_nodes()
             self._ask_every_member()
+
+    def _wait_for_overtaken_nodes(self) -> None:
+        """Wait until every node has passed the sequence numbers that its clones used.
+
+        Until then, a peer that has accepted a clone drops the original's datagrams as replays. The cluster is
+        quiescent nevertheless if other peers relay their probes.
+        """
+
+        def longest_lag() -> int:
+            nodes = [process.node for process in self.running.values()]
+            lags = [self._clone_numbers.get(node.node_id, 0) - node._outbox.number for node in nodes]
+            return max([0, *lags])
+
+        # A node with peers sends at least one datagram in each probe period.
+        bound = longest_lag() * self.simulation.config.probe_period
+        self.simulation.advance_until(lambda: longest_lag() == 0, bound, POLL_INTERVAL)
 
     def _ask_every_member(self) -> None:
         """Check that all members answer, preferably to processes whose earlier calls met faults."""
@@ -350,6 +369,7 @@ class World:
         self.attacker.stop()
         for node_id, clone in self.clones.items():
             self.simulation.crash(clone, silent=True)
+            self._clone_numbers[node_id] = max(self._clone_numbers.get(node_id, 0), clone.node._outbox.number)
             self._restart_if_overtaken(node_id, clone)
         self.clones.clear()
         self.mend()
