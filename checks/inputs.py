@@ -37,8 +37,10 @@ CORE = Files(("gossipgroups/",), exceptions=(*_CALLING, *_FRONT_ENDS))
 CALLING = code(*_CALLING)
 
 _TOOLS = ("calling", "experiments", "jobs", "nemesis", "peers", "repair", "report", "scorecard")
-SIMULATOR = Files(("sims/",), exceptions=tuple(f"sims/{tool}/" for tool in _TOOLS))
+_EXPLORER = ("sims/explore.py", "sims/invariants/", "sims/schedules/")
+SIMULATOR = Files(("sims/",), exceptions=(*_EXPLORER, *(f"sims/{tool}/" for tool in _TOOLS)))
 """`sims/` without the tools that have tasks of their own."""
+EXPLORER = code(*_EXPLORER)
 SCORECARD = Files(("sims/scorecard/",), exceptions=(_BASELINES,))
 BASELINES = code(_BASELINES)
 

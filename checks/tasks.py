@@ -14,6 +14,7 @@ from checks.inputs import (
     CHECKS,
     CORE,
     EVERYTHING,
+    EXPLORER,
     LIBRARY,
     LIBRARY_BUT_CALLING,
     SCORECARD,
@@ -265,7 +266,9 @@ def _experiments() -> Iterator[Task]:
         "exploration": "python -m sims.explore --seeds 500 --first-seed 740000",
         "fleets": "python -m sims.explore --fleet --seeds 200 --first-seed 98200000",
     }.items():
-        yield Task(f"experiment-{name}", command, SIMULATION, then_update="docs/results.md#exploration")
+        yield Task(
+            f"experiment-{name}", command, (*SIMULATION, EXPLORER), then_update="docs/results.md#exploration"
+        )
     yield Task(
         "experiment-repairs",
         "python -m sims.repair --markdown",
