@@ -39,15 +39,28 @@ def check_shards(cluster: Cluster, work: Work, idle: float) -> Iterator[Reading]
     for shard in range(work.count):
         runs = cluster.runs_of(work, shard)
         yield from _overlaps(cluster, runs)
-        yield check_tokens([run for run in runs if work.majority or not _is_disputed(cluster, run)])
+        yield check_tokens(
+            [run for run in runs if work.majority or not _is_disputed(cluster, run)],
+            orders_unseen=bool(work.majority) or not cluster.case.clock_offsets,
+        )
         if not _is_poisoned(cluster.case, work, shard):
             start, end = _longest_gap(cluster, work, runs)
             yield Reading("idle", end - start, idle, f"{work.key!r}/{shard} from {start:.2f}")
 
 
-def check_tokens(runs: Sequence[JobRun]) -> Reading:
-    wrong = [(old, old.token, new, new.token) for old, new in pairwise(runs) if new.token <= old.token]
+def check_tokens(runs: Sequence[JobRun], *, orders_unseen: bool = True) -> Reading:
+    """Tokens grow. Only a majority or agreeing clocks order a token that the successor has never seen."""
+    wrong = [
+        (old, old.token, new, new.token)
+        for old, new in pairwise(runs)
+        if new.token <= old.token and (orders_unseen or not _has_missed(old, new))
+    ]
     return Reading("tokens", len(wrong), 0, wrong[:1])
+
+
+def _has_missed(old: JobRun, new: JobRun) -> bool:
+    """Return whether the successor's process began after the older run, and found its member gone."""
+    return new.member.born >= old.ended and old.member.name not in new.alive
 
 
 def _is_poisoned(case: Case, work: Work, shard: int) -> bool:

@@ -19,6 +19,12 @@ CASES = {
     "deadline": replace(PAIR, load=4, max_moves=1, drains=(Drain("a", deadline=2),)),
     "reweighed": replace(PAIR, reweighs=(Reweigh("a", 3),)),
     "takeover": replace(PAIR, load=8, max_moves=1, faults=(Fault("crash", "a", down=9),)),
+    "restarts with a slow clock": replace(
+        PAIR,
+        faults=(Fault("crash", "b", down=2, up=8, times=5),),
+        limits={"a": 2},
+        clock_offsets={"a": 60_000},
+    ),
     "successor leaves during a cut": ShareCase(
         "abc",
         (Work(shards=9),),
