@@ -16,6 +16,10 @@ from trio import current_time as now
 from trio.testing import MockClock
 
 import gossipgroups as gg
+from gossipgroups.api.base import snapshot_of
+from gossipgroups.jobs.rules.job import Job
+from gossipgroups.jobs.rules.listing import claim_in
+from gossipgroups.jobs.rules.record import Claim
 from gossipgroups.logs import error_hook
 from gossipgroups.testing.scheduler import Suspension, seeded_scheduler
 from sims.harness.coordinators import Process, open_coordinators
@@ -39,6 +43,18 @@ class Member(Process):
     absences: list[Episode] = field(default_factory=list)
     """In a fleet, the intervals in which its machine slept or was offline."""
 
+    def claims_of_others(self, work: Work) -> list[Claim]:
+        """Return the other members' claims for a job, as this process knows them."""
+        job = Job(GROUP, work.key.encode(), work.shards)
+        own_id = self.coordinator.node.node_id
+        records = snapshot_of(self.coordinator).claims.get(job.claim_group, {})
+        claims = (
+            claim_in(record)
+            for name, record in records.items()
+            if name.startswith(job.id) and record.node_id != own_id
+        )
+        return [claim for claim in claims if claim is not None]
+
 
 @dataclass(eq=False, kw_only=True)
 class JobRun(Run):
@@ -53,6 +69,10 @@ class JobRun(Run):
     is_doomed: bool = False
     """Whether it began during a fault that makes it raise."""
     broken: trio.Event = field(default_factory=trio.Event)
+    highest_known_token: int = 0
+    """The highest token in the other members' claims when it began."""
+    knew_of_overlap: bool = False
+    """Whether another member's claim showed its shard as running when it was cancelled."""
 
     def __repr__(self) -> str:
         return (
@@ -230,6 +250,7 @@ class Cluster:
         alive = frozenset(node.name for node in member.coordinator.nodes() if node.status == gg.Status.ALIVE)
         host, token = member.host, gg.fencing_token()
         run = JobRun(host, shard=shard, started=now(), member=member, work=work, token=token, alive=alive)
+        run.highest_known_token = max((claim.fence for claim in member.claims_of_others(work)), default=0)
         self.runs.append(run)
         run.is_doomed = self._break(run)
         self._notify()
@@ -239,6 +260,7 @@ class Cluster:
             raise JobError
         except trio.Cancelled:
             run.cancelled = now()
+            run.knew_of_overlap = any(claim.running >> shard & 1 for claim in member.claims_of_others(work))
             self._notify()
             with trio.CancelScope(shield=True):
                 await trio.sleep(self.case.cleanup)

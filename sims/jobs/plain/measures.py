@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise
 from math import inf
 
@@ -41,26 +41,31 @@ def check_shards(cluster: Cluster, work: Work, idle: float) -> Iterator[Reading]
         yield from _overlaps(cluster, runs)
         yield check_tokens(
             [run for run in runs if work.majority or not _is_disputed(cluster, run)],
-            orders_unseen=bool(work.majority) or not cluster.case.clock_offsets,
+            clock_offsets=cluster.case.clock_offsets,
         )
         if not _is_poisoned(cluster.case, work, shard):
             start, end = _longest_gap(cluster, work, runs)
             yield Reading("idle", end - start, idle, f"{work.key!r}/{shard} from {start:.2f}")
 
 
-def check_tokens(runs: Sequence[JobRun], *, orders_unseen: bool = True) -> Reading:
+def check_tokens(runs: Sequence[JobRun], *, clock_offsets: Mapping[str, float] | None = None) -> Reading:
     """Tokens grow. Only a majority or agreeing clocks order a token that the successor has never seen."""
     wrong = [
         (old, old.token, new, new.token)
         for old, new in pairwise(runs)
-        if new.token <= old.token and (orders_unseen or not _has_missed(old, new))
+        if new.token <= old.token and _is_order_promised(old, new, clock_offsets or {})
     ]
     return Reading("tokens", len(wrong), 0, wrong[:1])
 
 
-def _has_missed(old: JobRun, new: JobRun) -> bool:
-    """Return whether the successor's process began after the older run, and found its member gone."""
-    return new.member.born >= old.ended and old.member.name not in new.alive
+def _is_order_promised(old: JobRun, new: JobRun, clock_offsets: Mapping[str, float]) -> bool:
+    """Return whether a majority, a claim or the successor's clock must have put its token above the other."""
+    could_meet = new.member.born < old.ended or old.member.name in new.alive
+    has_seen_token = new.highest_known_token >= old.token
+    # Members pass the counter on, so the older token may stem from the clock that is furthest ahead.
+    lag = max([0, *clock_offsets.values()]) - clock_offsets.get(new.host, 0)
+    has_clock_caught_up = new.member.born - old.started >= lag
+    return bool(new.work.majority) or could_meet or has_seen_token or has_clock_caught_up
 
 
 def _is_poisoned(case: Case, work: Work, shard: int) -> bool:
@@ -106,14 +111,15 @@ def _overlaps(cluster: Cluster, runs: Sequence[JobRun]) -> Iterator[Reading]:
 def _check_stale(cluster: Cluster, old: JobRun, new: JobRun) -> Reading:
     """The older run ends soon after its member is back.
 
-    Either run may end after an even split, or if the successor drains, because it may leave before they meet.
+    Either run may end after an even split, or if the successor drains and leaves before they meet.
     """
     away = cluster.episodes_of(old.host, SILENT | FROZEN)
     causes = [one for one in away if one.began <= new.started]
     was_even_split = bool(causes) and causes[-1].is_even_split
     absences = cluster.episodes_of(new.host, {"absent"})
     has_drained = any(one.began <= new.ended and one.ended == inf for one in absences)
-    resolved = min(old.ended, new.ended) if was_even_split or has_drained else old.ended
+    left_unaware = has_drained and not new.knew_of_overlap
+    resolved = min(old.ended, new.ended) if was_even_split or left_unaware else old.ended
     lasted = longest(without(new.started, resolved, [(one.began, one.ended) for one in away]))
     survived = resolved >= cluster.ended
     return Reading("stale", inf if survived else lasted, bounds.reunion(cluster.case), (old, new))

@@ -31,6 +31,12 @@ CASES = {
         (Fault("isolate", "b", down=12, at=0.5),),
         drains=(Drain("c", 25), Drain("a", 3, at=7)),
     ),
+    "successors drain beyond a cut": ShareCase(
+        "abc",
+        (Work(shards=9),),
+        (Fault("isolate", "b", down=35, at=0.5),),
+        drains=(Drain("a", 60, at=7), Drain("c", 60, at=7)),
+    ),
 }
 MUTATIONS = {
     "overlap": ("replaced", Claimant.step, "& local.busy", "& local.busy * (not own.drain)"),
@@ -41,6 +47,13 @@ MUTATIONS = {
     "drain": ("deadline", LocalJob._follow_drain, "now + seconds.deadline", "inf"),
     "ready": ("reweighed", LocalJob._update_offers, "|= is_ready", "= False"),
     "balance": ("reweighed", Claimant._describe, "local.weight or ", ""),
+    # The isolated member wins the conflict, so its successor's run ends instead.
+    "stale": (
+        "successors drain beyond a cut",
+        Claimant._with_tokens,
+        "epoch=0 if",
+        "epoch=latest if",
+    ),
     # One shard at a time, as if `max_moves` applied to takeovers.
     "idle": (
         "takeover",
