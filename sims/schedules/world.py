@@ -321,20 +321,26 @@ class World:
             self._ask_every_member()
 
     def _wait_for_overtaken_nodes(self) -> None:
-        """Wait until every node has passed the sequence numbers that its clones used.
+        """Wait until every node has passed the sequence numbers that peers have accepted from its clones.
 
-        Until then, a peer that has accepted a clone drops the original's datagrams as replays. The cluster is
-        quiescent nevertheless if other peers relay their probes.
+        Until then, those peers drop the original's datagrams as replays. The cluster is quiescent
+        nevertheless if other peers relay their probes.
         """
 
         def longest_lag() -> int:
             nodes = [process.node for process in self.running.values()]
-            lags = [self._clone_numbers.get(node.node_id, 0) - node._outbox.number for node in nodes]
+            lags = [self._accepted_clone_number(node.node_id) - node._outbox.number for node in nodes]
             return max([0, *lags])
 
         # A node with peers sends at least one datagram in each probe period.
         bound = longest_lag() * self.simulation.config.probe_period
         self.simulation.advance_until(lambda: longest_lag() == 0, bound, POLL_INTERVAL)
+
+    def _accepted_clone_number(self, node_id: NodeId) -> int:
+        """Return the highest sequence number that a running peer can have accepted from a node's clones."""
+        windows = (process.node._filter._senders.get(node_id) for process in self.running.values())
+        accepted = max((window.highest for window in windows if window is not None), default=0)
+        return min(accepted, self._clone_numbers.get(node_id, 0))
 
     def _ask_every_member(self) -> None:
         """Check that all members answer, preferably to processes whose earlier calls met faults."""
