@@ -163,7 +163,8 @@ def cluster(seed: int, nodes: int = 8, config: Config = Config.lan()) -> tuple[S
     simulation = Simulation(seed, config, watchers=[events])
     for host in range(nodes):
         simulation.start(address_of(host), seeds=[address_of(0)])
-    simulation.advance(nodes * config.probe_period + 2)  # long enough to probe every pair
+    # Every pair is probed in each cycle of `nodes - 1` periods, but the first cycle may be incomplete.
+    simulation.advance(2 * nodes * config.probe_period)
     assert not events.failed
     return simulation, events
 
