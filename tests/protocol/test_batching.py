@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from dataclasses import replace
 from itertools import pairwise
+from statistics import mean
 
 import pytest
 from hypothesis import example, given
@@ -98,15 +99,17 @@ def test_sequential_awaited_updates_are_not_delayed() -> None:
 @pytest.mark.long
 @pytest.mark.usefixtures("untraced_test")
 def test_batching_reduces_datagram_count(monkeypatch: pytest.MonkeyPatch) -> None:
-    sent = []
-    for is_on in (BatchSchedule.is_on, lambda self, now: False):
-        monkeypatch.setattr(BatchSchedule, "is_on", is_on)
-        wire = a_group(16)
+    def count_datagrams(seed: int) -> int:
+        wire = a_group(16, seed=seed)
         update_all(wire, 1)
         before = len(wire.sent)
         update_all(wire, 2)
-        sent.append(len(wire.sent) - before)
-    assert sent[0] < sent[1] / 4
+        return len(wire.sent) - before
+
+    batched = mean(map(count_datagrams, range(6)))  # only this count varies with the seed, by about 4 %
+    monkeypatch.setattr(BatchSchedule, "is_on", lambda self, now: False)
+    unbatched = count_datagrams(0)
+    assert batched < unbatched / 4
 
 
 @pytest.mark.long
