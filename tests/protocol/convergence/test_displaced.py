@@ -99,9 +99,20 @@ def test_restarted_member_of_many_groups_never_appears_to_leave() -> None:
     assert not [event for event in wire.events[node] if isinstance(event, MemberLeftGroup)]
 
 
+def probing_predecessor() -> tuple[Wire, Node]:
+    """Return a restarted node whose member's record has just been superseded by its predecessor's.
+
+    In about 5 % of merges, the record arrives before the predecessor's register, so there is nobody to probe.
+    """
+    for seed in range(5):
+        wire, (node,) = restart_apart(seed, count=1, ending="moved", is_recreated=False)
+        if wire.run_until(lambda node=node: node.state.views["g"]["m0"].node_id != node.node_id, 1):
+            return wire, node
+    pytest.fail("no restarted node has waited for its predecessor")
+
+
 def test_update_waits_while_the_predecessor_is_probed() -> None:
-    wire, (node,) = restart_apart(0, count=1, ending="moved", is_recreated=False)
-    assert wire.run_until(lambda: node.state.views["g"]["m0"].node_id != node.node_id, 1)
+    wire, node = probing_predecessor()
     wire.submit(node, Update("g", "m0", b"\x02"))
     wire.submit(node, Create("later"))
     assert "later" in node.state.replica.groups  # or the probe would delay the renewals of majority leases
@@ -111,8 +122,7 @@ def test_update_waits_while_the_predecessor_is_probed() -> None:
 
 @pytest.mark.parametrize("command", [Create("h"), Update("g", "m0", b"\x02"), Leave("g", "m0", own=True)])
 def test_node_reads_its_own_member_while_the_predecessor_is_probed(command):
-    wire, (node,) = restart_apart(0, count=1, ending="moved", is_recreated=False)
-    assert wire.run_until(lambda: node.state.views["g"]["m0"].node_id != node.node_id, 1)
+    wire, node = probing_predecessor()
     snapshot = Snapshot().next(node.state, 0)
     assert snapshot.view("g")["m0"].node_id == node.reports.current("g").records["m0"].node_id == node.node_id
     node.submit(command, wire.now)
