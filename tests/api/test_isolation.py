@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Iterable, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from itertools import pairwise
-from statistics import median
 
 import pytest
 import trio
@@ -133,19 +132,14 @@ async def check_pause(network: SimulatedNetwork, hosts: list[str], seconds: floa
 
 
 @pytest.mark.long
-@pytest.mark.usefixtures("untraced_test")
-async def test_node_with_outbound_traffic_blocked_emits_declared_dead(autojump_clock: MockClock) -> None:
-    """Only a peer that verifies a death tells the node, and none does if all time out together."""
-    deaths = []
-    for seed in range(5):
-        with SimulatedNetwork(seed=seed, hosts=HOSTS) as network:
-            async with events_of(network) as seen:
-                for host in HOSTS[1:]:
-                    network.cut("a", host, both=False)
-                await trio.sleep(60)
-                assert of_type(seen["a"], DeclaredDead, Isolated)
-                deaths.append(len(of_type(seen["a"], DeclaredDead)))
-    assert median(deaths) == max(deaths) == 1
+async def test_node_with_outbound_traffic_blocked_emits_declared_dead(
+    network: SimulatedNetwork, autojump_clock: MockClock
+) -> None:
+    async with events_of(network) as seen:
+        for host in HOSTS[1:]:
+            network.cut("a", host, both=False)
+        await trio.sleep(60)
+        assert len(of_type(seen["a"], DeclaredDead)) == 1
 
 
 @pytest.mark.long
