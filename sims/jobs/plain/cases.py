@@ -60,6 +60,10 @@ class Work(Replayable):
     def count(self) -> int:
         return self.shards or 1
 
+    @property
+    def job(self) -> Job:
+        return Job(GROUP, self.key.encode(), self.shards)
+
 
 @dataclass(frozen=True, repr=False)
 class Fault(Replayable):
@@ -186,13 +190,9 @@ def _draw_jobs(rng: Random, scenario: str, members: int, majority: Majority | No
         work = Work("", rng.choice([first.shards, None, 3]), None if is_plain else majority)
         keys = (replace(work, key=str(key)) for key in count(int(jobs[-1].key) + 1))
         if rng.random() < 0.6:  # such jobs share their writes and their convergence
-            keys = (other for other in keys if _claim_group(other) == _claim_group(first))
+            keys = (other for other in keys if other.job.claim_group == first.job.claim_group)
         jobs.append(next(keys))
     return tuple(jobs)
-
-
-def _claim_group(work: Work) -> str:
-    return Job(GROUP, work.key.encode(), work.shards).claim_group
 
 
 def _by_rank(work: Work, hosts: str) -> list[str]:

@@ -17,7 +17,6 @@ from trio.testing import MockClock
 
 import gossipgroups as gg
 from gossipgroups.api.base import snapshot_of
-from gossipgroups.jobs.rules.job import Job
 from gossipgroups.jobs.rules.listing import claim_in
 from gossipgroups.jobs.rules.record import Claim
 from gossipgroups.logs import error_hook
@@ -45,7 +44,7 @@ class Member(Process):
 
     def claims_of_others(self, work: Work) -> list[Claim]:
         """Return the other members' claims for a job, as this process knows them."""
-        job = Job(GROUP, work.key.encode(), work.shards)
+        job = work.job
         own_id = self.coordinator.node.node_id
         records = snapshot_of(self.coordinator).claims.get(job.claim_group, {})
         claims = (
