@@ -1,0 +1,50 @@
+"""Which nodes are told that they are dead when one host's traffic is blocked in one direction."""
+
+import pytest
+
+from gossipgroups.config import Config
+from gossipgroups.events import DeclaredDead, NodeFailed
+from sims.engine import Simulation, Watcher, address_of, host_of
+
+FAULTY = host_of(0)
+
+
+class Deaths(Watcher):
+    def __init__(self):
+        self.told = []
+        self.declarers = set()
+
+    def called(self, process, events, outcomes):
+        for event in events:
+            if isinstance(event, DeclaredDead):
+                self.told.append(process.host)
+            elif isinstance(event, NodeFailed):
+                self.declarers.add(process.host)
+
+
+def deaths_after_cuts(links, nodes, seed):
+    deaths = Deaths()
+    simulation = Simulation(seed, Config.lan(), watchers=[deaths])
+    for place in range(nodes):
+        simulation.start(address_of(place), seeds=[address_of(0)])
+    simulation.advance(3 + seed / 7)
+    for source, target in links:
+        simulation.medium.cut(source, target, both=False)
+    simulation.advance(30)
+    return deaths
+
+
+@pytest.mark.parametrize("nodes", [3, 4, 5])
+@pytest.mark.parametrize("seed", range(4))
+def test_node_that_cannot_send_is_told_of_its_death(nodes, seed):
+    outbound = [(FAULTY, host_of(place)) for place in range(1, nodes)]
+    assert deaths_after_cuts(outbound, nodes, seed).told == [FAULTY]
+
+
+@pytest.mark.parametrize("nodes", [2, 3])
+@pytest.mark.parametrize("seed", range(2))
+def test_node_that_cannot_receive_does_not_tell_its_peers_that_they_are_dead(nodes, seed):
+    inbound = [(host_of(place), FAULTY) for place in range(1, nodes)]
+    deaths = deaths_after_cuts(inbound, nodes, seed)
+    assert FAULTY in deaths.declarers
+    assert not deaths.told
