@@ -109,10 +109,15 @@ async def test_application_is_asked_once_the_requests_on_their_way_are_answered(
 async def test_application_is_asked_a_second_after_a_distant_caller_has_heard(world):
     heard, asked = [], []
 
+    async def sees_drain(coordinator):
+        if GROUP not in await coordinator.get_groups():
+            return False
+        return DRAINING in (await coordinator.get_members_with_capabilities(GROUP)).get("client", ())
+
     async def caller(coordinator):
-        async for view in coordinator.views(GROUP):
-            if DRAINING in view.capabilities.get("client", ()):
-                break
+        # Calls follow the local view, whereas `views` also waits until this node knows of the convergence.
+        while not await sees_drain(coordinator):
+            await asyncio.sleep(0.01)
         heard.append(trio.current_time())
         await asyncio.Event().wait()
 
