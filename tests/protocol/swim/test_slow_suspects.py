@@ -313,7 +313,12 @@ class TestClusters:
             simulation.medium.ingress[member.host] = Line(loss=1)
             return cluster.time_eviction()
 
-        assert median(map(detection, range(3))) < 3
+        # A deaf member's accusations raise its peers' awareness, so that they remember its queue for longer.
+        # In about a quarter of those runs they wait for a slow suspect, and the median needs more seeds.
+        seeds = 41 if (before, fault) == ("queue", "deaf") else 3
+        times = [detection(seed) for seed in range(seeds)]
+        assert median(times) < 3
+        assert max(times) < LOSS_LIMIT
 
     @pytest.mark.long
     def test_ack_at_a_single_node_reaches_all_in_time(self):
