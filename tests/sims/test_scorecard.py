@@ -114,7 +114,7 @@ def test_calibration_tells_noisy_latencies_from_steady_ones():
 
 def test_calibration_counts_unlucky_rounds_but_not_wrong_results():
     assert count_false_alarms({"lan3 row": {"errors": [1, 0, 0, 0, 0, 0]}}, 30) == (0, 0, 0)
-    alarms = count_false_alarms({"lan3 row": {"return": [9, 9, 1, 1, 1, 1]}}, 30)
+    alarms = count_false_alarms({"lan3 row": {"return": [9, 9, 1, 1, 1, 1]}}, 120)
     assert alarms.after_one_round > alarms.after_playing_on == alarms.with_three_rounds == 0
 
 
