@@ -17,7 +17,7 @@ from hypothesis import example, given, settings
 
 from examples import fleet, property_test, remote_calls, sharded_search, simulated_agent
 from gossipgroups import get_coordinator
-from gossipgroups.testing import Crash, Cut, Heal, Partition, Schedule, Wait
+from gossipgroups.testing import Crash, Cut, Heal, Partition, Pause, Resume, Schedule, Wait
 from gossipgroups.testing.strategies import PATIENT, schedules
 
 pytestmark = pytest.mark.usefixtures("untraced")
@@ -30,6 +30,9 @@ WORKERS = ("one", "two", "three")
 @settings(PATIENT, max_examples=2)
 @given(schedules(WORKERS, most=4))
 @example(Schedule(WORKERS, (Partition({"one"}), Wait(10.0), Heal(), Wait(5.0), Crash("two"))))
+@example(
+    Schedule(WORKERS, (Wait(0.9), Pause("one"), Wait(1), Resume("one"), Wait(0.0076), Pause("one"), Wait(5)))
+)
 def test_fleet_serves_each_tenant_once_and_makes_progress(schedule: Schedule) -> None:
     agents: dict[str, fleet.Agent] = {}
     progress: dict[str, list[tuple[float, str, int]]] = {}
@@ -46,7 +49,9 @@ def test_fleet_serves_each_tenant_once_and_makes_progress(schedule: Schedule) ->
             tasks.create_task(agents[host].run(report))
             for topic, tenant in [("add", host), ("add", f"{host}-trial"), ("drop", f"{host}-trial")]:
                 await asyncio.sleep(2)
-                assert (await coordinator.ask(fleet.AGENTS, f"{topic}-tenant", tenant, to=host)).values
+                # The timeout must outlast a pause of this host.
+                replies = await coordinator.ask(fleet.AGENTS, f"{topic}-tenant", tenant, to=host, timeout=600)
+                assert replies.values
 
     def one_planner_sees_progress(tenant: str) -> bool:
         recent = [entry[1:] for entry in progress.get(tenant, ()) if entry[0] > trio.current_time() - 8]
