@@ -420,8 +420,10 @@ class NodeDriver:
         """Return when a node that is leaving may close its socket."""
         if not self._node.departed:
             return self._stop_by
+        if self._messages is None:
+            return -inf
         left_at = self._stop_by - self._handle.leave_timeout
-        return -inf if self._messages is None else min(self._stop_by, self._messages.linger_until(left_at))
+        return min(self._stop_by, self._messages.linger_until(left_at, self._node.round_trip_bound))
 
     def _step_jobs(self) -> float:
         """Step the jobs, and leave the cluster once a stop has drained them. Returns their next deadline."""

@@ -23,6 +23,8 @@ class RoundTrips:
         self._shortest, self._longest = config.probe_timeout_min, config.probe_timeout
         self.mean: float | None = None
         self._deviation = 0.0
+        self.bound: float = 0.0
+        """What a round trip rarely exceeds. Unlike `timeout`, it has no minimum."""
         self.timeout: float = self._longest
         """How long to wait for an ack."""
 
@@ -35,5 +37,5 @@ class RoundTrips:
             self.mean += MEAN_GAIN * error
             excess = abs(error) - self._deviation
             self._deviation += (RISING_GAIN if excess > 0 else FALLING_GAIN) * excess
-        wait = self.mean + DEVIATIONS * self._deviation
-        self.timeout = min(max(wait, self._shortest), self._longest)
+        self.bound = min(self.mean + DEVIATIONS * self._deviation, self._longest)
+        self.timeout = min(max(self.bound, self._shortest), self._longest)
