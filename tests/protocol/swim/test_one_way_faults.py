@@ -1,4 +1,4 @@
-"""Which nodes are told that they are dead when one host's traffic is blocked in one direction."""
+"""Which nodes are notified that they are dead when one host's traffic is blocked in one direction."""
 
 import pytest
 
@@ -11,13 +11,13 @@ FAULTY = host_of(0)
 
 class Deaths(Watcher):
     def __init__(self):
-        self.told = []
+        self.notified = []
         self.declarers = set()
 
     def called(self, process, events, outcomes):
         for event in events:
             if isinstance(event, DeclaredDead):
-                self.told.append(process.host)
+                self.notified.append(process.host)
             elif isinstance(event, NodeFailed):
                 self.declarers.add(process.host)
 
@@ -36,15 +36,15 @@ def deaths_after_cuts(links, nodes, seed):
 
 @pytest.mark.parametrize("nodes", [3, 4, 5])
 @pytest.mark.parametrize("seed", range(4))
-def test_node_that_cannot_send_is_told_of_its_death(nodes, seed):
+def test_node_that_cannot_send_is_notified_of_its_death(nodes, seed):
     outbound = [(FAULTY, host_of(place)) for place in range(1, nodes)]
-    assert deaths_after_cuts(outbound, nodes, seed).told == [FAULTY]
+    assert deaths_after_cuts(outbound, nodes, seed).notified == [FAULTY]
 
 
 @pytest.mark.parametrize("nodes", [2, 3])
 @pytest.mark.parametrize("seed", range(2))
-def test_node_that_cannot_receive_does_not_tell_its_peers_that_they_are_dead(nodes, seed):
+def test_node_that_cannot_receive_does_not_notify_its_peers(nodes, seed):
     inbound = [(host_of(place), FAULTY) for place in range(1, nodes)]
     deaths = deaths_after_cuts(inbound, nodes, seed)
     assert FAULTY in deaths.declarers
-    assert not deaths.told
+    assert not deaths.notified
