@@ -1,10 +1,10 @@
-"""An owner that nobody has asked lately stops while a request is on its way."""
+"""An idle owner stops while a request is on its way."""
 
 import pytest
 import trio
 
 import gossipgroups as gg
-from gossipgroups.testing import Exponential, Line, SimulatedNetwork
+from gossipgroups.testing import Constant, Exponential, Line, SimulatedNetwork
 
 
 def open_on(network, host):
@@ -48,3 +48,18 @@ async def test_request_that_the_leave_overtakes_goes_to_the_successor(latency, w
     """The ack of the leave arrives before the request with about a seventh of the seeds."""
     for seed in range(8):
         assert await ask_during_stop(seed, latency, was_asked) == "a"
+
+
+async def test_recent_request_does_not_shorten_the_wait_on_a_slow_link(autojump_clock):
+    """The first round trips of 0.2 s give a bound of `probe_timeout`."""
+    with SimulatedNetwork(seed=0, hosts=["a", "b"]) as network:
+        network.line = Line(latency=Constant(0.1))
+        async with open_on(network, "a") as a:
+            async with open_on(network, "b") as b:
+                b.answer_owner("g", "t", lambda *_: "b")
+                b.answer("g", "t", lambda *_: "b")
+                await b.join_group("g", create=True)
+                await trio.sleep(3)
+                assert (await a.ask("g", "t", to="b")).values
+                began = trio.current_time()
+            assert round(trio.current_time() - began, 3) >= gg.Config().probe_timeout

@@ -146,11 +146,13 @@ class MessageTable:
     def linger_until(self, left_at: float, round_trip_bound: float) -> float:
         """Return when a node that has left the cluster may close its socket."""
         asked_at, period = self._messenger.answerer.last_asked_at, self._handle.settings.config.probe_period
-        if asked_at > left_at - LINGER_IF_ASKED_WITHIN * period:
-            return max(left_at, asked_at) + LINGER * period
+        is_asked = asked_at > left_at - LINGER_IF_ASKED_WITHIN * period
+        for_lost_replies = max(left_at, asked_at) + LINGER * period if is_asked else -inf
         # The acks of the leave can overtake a request, whose sender needs a refusal to try the next owner.
-        may_be_owner = any(topic.is_routed for topic in self._handle.handlers.copy())
-        return left_at + round_trip_bound if may_be_owner else -inf
+        topics = self._handle.handlers.copy()  # the application's threads change them
+        may_be_owner = any(topic.is_routed for topic in topics)
+        for_late_requests = left_at + round_trip_bound if may_be_owner else -inf
+        return max(for_lost_replies, for_late_requests)
 
     def step(self, now: float) -> float:
         """Deliver the results and the requests of this turn, and return the next deadline."""
