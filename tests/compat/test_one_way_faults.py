@@ -5,28 +5,20 @@
 import pytest
 
 from gossipgroups.config import Config
-from sims.engine import Simulation, Watcher
+from sims.engine import Simulation
 from tests.compat.test_slow_suspects import start_mixed
+from tests.protocol.swim.test_one_way_faults import Deaths
 
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("untraced_test")]
 
 NODES = 4
 
 
-class Notifications(Watcher):
-    def __init__(self):
-        self.hosts = []
-
-    def called(self, process, events, outcomes):
-        # Each release has its own classes of events.
-        self.hosts += [process.host for event in events if type(event).__name__ == "DeclaredDead"]
-
-
 @pytest.mark.parametrize("old", [{0}, {1, 2}, {0, 1, 2}], ids=["old node", "one new peer", "both"])
 @pytest.mark.parametrize("seed", range(3))
 def test_node_that_cannot_send_is_notified_and_returns(old, seed):
-    notifications = Notifications()
-    simulation = Simulation(seed, Config.lan(), watchers=[notifications])
+    deaths = Deaths()
+    simulation = Simulation(seed, Config.lan(), watchers=[deaths])
     processes = start_mixed(simulation, NODES, old)
     faulty, *peers = processes
     simulation.advance(3 + seed / 7)
@@ -34,7 +26,7 @@ def test_node_that_cannot_send_is_notified_and_returns(old, seed):
     for peer in peers:
         simulation.medium.cut(faulty.host, peer.host, both=False)
     simulation.advance(30)
-    assert notifications.hosts == [faulty.host]
+    assert deaths.notified == [faulty.host]
 
     simulation.medium.mend()
     simulation.advance(5)

@@ -3,7 +3,6 @@
 import pytest
 
 from gossipgroups.config import Config
-from gossipgroups.events import DeclaredDead, NodeFailed
 from sims.engine import Simulation, Watcher, address_of, host_of
 
 FAULTY = host_of(0)
@@ -16,9 +15,10 @@ class Deaths(Watcher):
 
     def called(self, process, events, outcomes):
         for event in events:
-            if isinstance(event, DeclaredDead):
+            kind = type(event).__name__  # in a mixed cluster, each release has its own classes
+            if kind == "DeclaredDead":
                 self.notified.append(process.host)
-            elif isinstance(event, NodeFailed):
+            elif kind == "NodeFailed":
                 self.declarers.add(process.host)
 
 
