@@ -97,6 +97,7 @@ def play(schedule):
     assert short_replies == []
 
 
+@pytest.mark.timeout(600 + 5 * SCHEDULES)
 @settings(PATIENT, max_examples=SCHEDULES)
 @given(schedules(HOSTS, spare=("client",)))
 def test_no_post_is_delivered_twice_and_no_call_hangs(schedule):

@@ -195,6 +195,7 @@ def keepers(*is_pair):
     )
 
 
+LONG_FORM_EXAMPLES = int(os.environ.get("GOSSIPGROUPS_DIRECTORIES", "6"))
 LOADS = st.dictionaries(st.integers(1, ACTIONS), st.integers(0, 2), max_size=6)
 MOVES = st.dictionaries(st.integers(0, ACTIONS), st.sampled_from([*NAMES, None]), min_size=2, max_size=8)
 OVERLAPPING_RESTARTS = Schedule(
@@ -212,9 +213,9 @@ def test_directories_equal_the_group(host, schedule, keepers, loads, moves):
 
 
 @pytest.mark.extended
-@pytest.mark.timeout(1800)
+@pytest.mark.timeout(600 + 10 * LONG_FORM_EXAMPLES)
 @hosts()
-@settings(PATIENT, max_examples=int(os.environ.get("GOSSIPGROUPS_DIRECTORIES", "6")))
+@settings(PATIENT, max_examples=LONG_FORM_EXAMPLES)
 @given(faults_and_restarts(), keepers(True, False, True, False), LOADS, MOVES)
 def test_many_directories_equal_the_group(host, schedule, keepers, loads, moves):
     check_directories(host, schedule, keepers, loads, moves)
