@@ -164,7 +164,7 @@ def _starts(cluster: Cluster) -> Iterator[Reading]:
     # Balance is final unless a suspicion is still under way, or a member passes on one of several jobs.
     is_final = len(case.jobs) == 1 and not case.kinds & (SILENT | {"lease", "block"})
     # A lease can outlast the restart of a majority, and then expires before the new callers may vote.
-    restarted = {fault.host for fault in case.faults if fault.kind in {"stop", "crash"}}
+    restarted = {fault.host for fault in case.faults if fault.kind in {"stop", "crash", "arguments"}}
     is_final &= all(cluster.can_run(work, restarted) for work in case.jobs if work.majority)
     deadline = cluster.calm + max(bounds.balance(case, work) for work in case.jobs)
     settled = min(deadline, cluster.first_balanced if is_final else inf)
