@@ -3,6 +3,7 @@
 import runpy
 import shlex
 import sys
+from itertools import combinations
 
 import pytest
 from click.testing import CliRunner
@@ -47,6 +48,18 @@ def test_violation_is_printed_with_a_call_that_replays_it(monkeypatch):
     (call,) = (line for line in result.stdout.splitlines() if line.startswith("  check("))
     with pytest.raises(AssertionError, match="formation: inf exceeds"):
         eval(call, {name: getattr(jobs, name) for name in jobs.__all__})  # noqa: S307
+
+
+@pytest.mark.parametrize("kind", ["stop", "crash", "arguments"])
+def test_start_after_the_restart_of_a_majority_is_not_late(kind):
+    """The lease outlasts the faults, and then expires before the new processes may vote."""
+    work = jobs.Work(majority=jobs.Majority(of=3, lease=12, cleanup=2))
+    pauses = 0
+    for hosts in combinations("abc", 2):  # one pair spares the owner
+        faults = tuple(jobs.Fault(kind, host, down=1) for host in hosts)
+        cluster = jobs.check(jobs.Case(hosts="abc", jobs=(work,), faults=faults, watch=20))
+        pauses += cluster.first_balanced < cluster.runs[-1].started < cluster.ended
+    assert pauses
 
 
 def test_broken_guarantee_of_requests_fails_the_search(monkeypatch):
