@@ -16,6 +16,10 @@ RELEASE_0_9 = "8b341762"
 NODES = 8
 MEMBER = NODES - 1
 SEEDS = range(3)
+RELIABLE_REPORTS = SETTLED_LAN.but(busy_timeout=600, retransmit_multiplier=12)
+"""For clusters with a node that cannot check. In both versions, it evicts a busy member if the gossip of
+the first report misses it. With six such nodes and the default multiplier, one run in 30 ends that way.
+"""
 
 
 def start_mixed(simulation, nodes, old):
@@ -28,8 +32,8 @@ def start_mixed(simulation, nodes, old):
 
 
 def mixed(seed, old, config=SETTLED_LAN):
-    # Without keys, a node checks only the peers that it has probed, which takes a period for each.
-    return Cluster(NODES, seed, config, age=NODES + 2, start=partial(start_mixed, old=old))
+    # Without keys, a node checks only the peers that it has probed, which takes up to two rounds of probes.
+    return Cluster(NODES, seed, config, age=2 * NODES, start=partial(start_mixed, old=old))
 
 
 @pytest.mark.parametrize("old", [{0}, {0, 1, 2, 3}], ids=["one peer", "most peers"])
@@ -58,7 +62,7 @@ def test_old_member_behind_a_queue_stays_until_it_is_lost():
 def test_busy_process_stays(checker):
     """Only one peer can check, and does so every 30 s, so both versions depend on its first report."""
     for seed in SEEDS:
-        cluster = mixed(seed, {0, 1, 2}, SETTLED_LAN.but(busy_timeout=600))
+        cluster = mixed(seed, {0, 1, 2}, RELIABLE_REPORTS)
         simulation = cluster.simulation
         simulation.tcp.blocked |= {other.host for other in cluster.others} - {cluster.others[checker].host}
         simulation.pause(cluster.member, busy=True)
@@ -71,7 +75,7 @@ def test_busy_process_stays(checker):
 def test_process_that_becomes_busy_just_after_a_queue_stays(old):
     """Its suspicion starts slow, so its first busy report must not be taken for a copy."""
     for seed in SEEDS:
-        cluster = mixed(seed, old, SETTLED_LAN.but(busy_timeout=600))
+        cluster = mixed(seed, old, RELIABLE_REPORTS)
         simulation, member = cluster.simulation, cluster.member
         simulation.tcp.blocked.add(cluster.others[-1].host)  # so that this node cannot check for itself
         cluster.fill_queue(1, 4)
