@@ -54,7 +54,8 @@ def test_old_member_behind_a_queue_stays_until_it_is_lost():
     cluster = mixed(0, {MEMBER}, SETTLED_LAN.but(busy_timeout=600))
     cluster.fill_queue(2, 8)
     assert not cluster.seen.evictions
-    assert not cluster.seen.was_busy
+    # The old member may report its peers as busy, because their acks come late.
+    assert cluster.member.node.node_id not in cluster.seen.busy_nodes
     assert cluster.lose_machine() < LOSS_LIMIT
 
 

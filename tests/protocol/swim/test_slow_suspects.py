@@ -159,14 +159,15 @@ class Observers(Watcher):
     def __init__(self):
         self.member = None
         self.evictions = 0
-        self.was_suspected = self.was_busy = False
+        self.was_suspected = False
+        self.busy_nodes = set()
 
     def called(self, process, events, outcomes):
         if self.member is not None and process is not self.member:
             names = [type(event).__name__ for event in events]
             self.evictions += names.count("NodeFailed")
             self.was_suspected |= "NodeSuspected" in names
-            self.was_busy |= bool(process.node.state.live.busy)
+            self.busy_nodes |= process.node.state.live.busy
 
 
 class Cluster:
@@ -210,7 +211,7 @@ def check_queue(cluster, delay, direction="egress"):
     cluster.fill_queue(delay, 12, direction)
     assert cluster.seen.was_suspected
     assert not cluster.seen.evictions
-    assert not cluster.seen.was_busy
+    assert not cluster.seen.busy_nodes
     assert cluster.lose_machine() < LOSS_LIMIT
 
 
@@ -281,7 +282,7 @@ class TestClusters:
             cluster.advance(0.1)
         assert cluster.seen.was_suspected
         assert not cluster.seen.evictions
-        assert not cluster.seen.was_busy
+        assert not cluster.seen.busy_nodes
 
     @pytest.mark.long
     @pytest.mark.parametrize("fault", ["lost", "deaf"])
