@@ -111,6 +111,22 @@ def test_candidate_loses_a_conflict_to_the_later_run_of_a_draining_node(lead, lo
     assert claimant.claim.stopping == lost
 
 
+@pytest.mark.parametrize("is_draining", [False, True], ids=["for balance", "in a drain"])
+def test_winner_of_a_conflict_moves_the_shard_only_after_the_loser_has_cancelled(is_draining):
+    """Otherwise a loser that hears late sees no conflict, and keeps its outdated run."""
+    for contested in range(1, 1 << SHARDS.shards):
+        claimant, local = running(SHARDS)
+        local = DRAINING if is_draining else local
+        unaware = peer(SHARDS, running=contested, epoch=claimant.claim.epoch - 1)
+        for now in (5.0, 30.0, 32.0):
+            claimant.step([unaware], local, now)
+        assert claimant.claim.running & contested == contested
+
+        claimant.step([peer(SHARDS)], local, 33.0)
+        share = 0 if is_draining else SHARDS.shards // 2
+        assert claimant.claim.running.bit_count() == share
+
+
 def test_limited_room_goes_to_idle_shards_before_those_of_a_drain():
     other = peer(SHARDS, is_candidate=False, drain=UNQUEUED, running=0b0011)
     claimant, _ = holding(Job("g", b"", 4, limit=2), [other])
