@@ -140,7 +140,7 @@ def _attempt(task: Task, prerequisite: Task | None, *, force: bool) -> bool:
     if missing := task.missing_requirements():
         click.echo(f"{task.name}: cannot run without {', '.join(missing)}")
         return False
-    if prerequisite and not force and _why_outdated(prerequisite):
+    if prerequisite and not force and not _obtain_results(prerequisite):
         click.echo(f"{task.name}: cannot run until {prerequisite.name} has passed")
         return False
     if task.reason_to_skip and not force and (reason := task.reason_to_skip()):
@@ -162,6 +162,16 @@ def _attempt(task: Task, prerequisite: Task | None, *, force: bool) -> bool:
     advice = f"; update {task.then_update} from {OUTPUT / log.name}" if task.then_update else ""
     click.echo(f"{task.name}: passed in {_since(began)}{advice}")
     return True
+
+
+def _obtain_results(task: Task) -> bool:
+    """Return whether this checkout has a task's current results. Repeat a task that has passed elsewhere."""
+    if _why_outdated(task):
+        return False
+    if ledger.why_outdated_here(task, ledger.list_files()) is None:
+        return True
+    click.echo(f"{task.name}: runs again, because the results of its saved pass are in another checkout")
+    return _attempt(task, None, force=True)
 
 
 def _since(began: float) -> timedelta:

@@ -42,8 +42,11 @@ def list_checkout() -> list[str]:
 
 def why_outdated(task: Task, files: Sequence[str]) -> str | None:
     """Return the reason why a task must run, or `None` if it is up to date."""
-    if record.has_passed(task, files):
-        return None
+    return None if record.has_passed(task, files) else why_outdated_here(task, files)
+
+
+def why_outdated_here(task: Task, files: Sequence[str]) -> str | None:
+    """Like `why_outdated`, but ignore saved passes, whose results can be in another checkout."""
     STATE.mkdir(parents=True, exist_ok=True)
     with closing(Dependency(SqliteDB, str(DATABASE))) as database:
         if not database.get_values(task.name):

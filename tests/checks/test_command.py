@@ -194,6 +194,29 @@ def test_measurement_is_saved_only_once_its_results_are_in_the_manual():
     assert outdated(tasks) == {"tables"}
 
 
+@pytest.mark.parametrize("has_old_results", [False, True])
+def test_prerequisite_that_passed_in_another_checkout_is_repeated_for_its_results(has_old_results):
+    scores = STATE / "scores"
+    seen = []
+
+    def reason_to_skip():
+        seen.append(scores.read_text("utf-8"))
+        return "of a"
+
+    readers = [task(name, after="a", reason_to_skip=reason_to_skip) for name in "bc"]
+    old, new = ([task("a", then=f"printf {version} > {scores}"), *readers] for version in ("old", "new"))
+    invoke(old, "a")
+    old_state = shutil.move(STATE, "build/old")
+    invoke(new, "a")
+    save_and_clone(new)
+    if has_old_results:
+        shutil.move(old_state, STATE)
+    take_runs()
+
+    assert invoke(new).exit_code == 0
+    assert (take_runs(), seen) == (["a"], ["new", "new"])
+
+
 def test_record_with_a_merge_conflict_is_refused():
     write(RECORD, "<<<<<<< HEAD")
     result = invoke([task("a")])
