@@ -111,15 +111,16 @@ def _overlaps(cluster: Cluster, runs: Sequence[JobRun]) -> Iterator[Reading]:
 def _check_stale(cluster: Cluster, old: JobRun, new: JobRun) -> Reading:
     """The older run ends soon after its member is back.
 
-    Either run may end after an even split, or if the successor drains and leaves before they meet.
+    Either run may end after an even split, or if the successor gives up the shard before they meet. Claims
+    show only what runs now, so the members then have no conflict to see. The next owner is checked in turn.
     """
     away = cluster.episodes_of(old.host, SILENT | FROZEN)
     causes = [one for one in away if one.began <= new.started]
     was_even_split = bool(causes) and causes[-1].is_even_split
     absences = cluster.episodes_of(new.host, {"absent"})
     has_drained = any(one.began <= new.ended and one.ended == inf for one in absences)
-    left_unaware = has_drained and not new.knew_of_overlap
-    resolved = min(old.ended, new.ended) if was_even_split or left_unaware else old.ended
+    gave_up_unaware = (has_drained or new.was_handed_over) and not new.knew_of_overlap
+    resolved = min(old.ended, new.ended) if was_even_split or gave_up_unaware else old.ended
     lasted = longest(without(new.started, resolved, [(one.began, one.ended) for one in away]))
     survived = resolved >= cluster.ended
     return Reading("stale", inf if survived else lasted, bounds.reunion(cluster.case), (old, new))
