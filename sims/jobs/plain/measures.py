@@ -82,9 +82,19 @@ def outages(cluster: Cluster, work: Work) -> list[Interval]:
     ]
 
 
+def _limited_leads(cluster: Cluster, work: Work) -> list[Interval]:
+    """Return the intervals in which callers with other arguments ran a job, but lacked room for all shards.
+
+    Callers that arrive with the right arguments must wait for them, and both sides warn.
+    """
+    runs = [run for run in cluster.runs if run.work == work and run.member.has_other_arguments]
+    other_hosts = set(cluster.case.hosts) - {run.host for run in runs}
+    return [] if cluster.can_run(work, other_hosts) else [(run.started, run.ended) for run in runs]
+
+
 def _longest_gap(cluster: Cluster, work: Work, runs: Sequence[JobRun]) -> Interval:
     """A run on a frozen or isolated member counts only until the others must have noticed the fault."""
-    case, covered = cluster.case, outages(cluster, work)
+    case, covered = cluster.case, [*outages(cluster, work), *_limited_leads(cluster, work)]
     for run in runs:
         episodes = cluster.episodes_of(run.host, SILENT | FROZEN)
         overdue = [(one.began + bounds.unnoticed(case, one.kind), one.ended) for one in episodes]
