@@ -276,7 +276,7 @@ def _experiments() -> Iterator[Task]:
         then_update="the sentences around the table in docs/results.md#repairs",
         published_by="tables",
     )
-    inputs = (*SIMULATION, code("sims/experiments/", "sims/jobs/"))
+    inputs = (*SIMULATION, code("sims/experiments/"))
     yield Task(
         "experiment-tuning",
         f"python -m sims.experiments.tuning --out {RESULTS}",

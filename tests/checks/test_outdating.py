@@ -101,6 +101,12 @@ def test_protocol_outdates_every_task_that_runs_the_library(after_change, path):
     assert [part for part in REQUIRED if part not in commands] == []
 
 
+def test_job_search_outdates_no_experiment(after_change):
+    names = after_change("sims/jobs/plain/measures.py")
+    assert set(matching(ALL, "search-jobs-*")) <= names
+    assert names.isdisjoint(EXPERIMENTS)
+
+
 def test_new_baseline_outdates_no_measurement_but_the_scorecard(after_change):
     names = after_change("sims/scorecard/baselines/0.9.0.json")
     assert "scorecard" in names
