@@ -10,7 +10,7 @@ from fnmatch import fnmatchcase
 
 import click
 
-from checks import ledger, record, shell
+from checks import ledger, record, seeds, shell
 from checks.task import OUTPUT, RECORD, STATE, Task
 
 LOGS = STATE / "logs"
@@ -31,7 +31,7 @@ Exits with status 1 if a selected task is still outdated in the end.
 @click.option("--list", "is_listing", is_flag=True, help="Only list the outdated tasks, and what they need.")
 @click.option("--save", "is_saving", is_flag=True, help=f"Only note all up-to-date tasks in {RECORD}.")
 @click.option("--verbose", is_flag=True, help="With --list, also show each task's command and inputs.")
-@click.option("--force", is_flag=True, help="Treat the selected tasks as outdated, and skip none.")
+@click.option("--force", is_flag=True, help="Run every selected task, with a random seed.")
 @click.option("--skip", multiple=True, metavar="NAME", help="Leave out this task or pattern. Repeatable.")
 @click.option(
     "--without",
@@ -148,10 +148,11 @@ def _attempt(task: Task, prerequisite: Task | None, *, force: bool) -> bool:
         return ledger.run_and_record(task, lambda: True)
 
     command = f"{task.command} {task.extra_arguments()}".strip() if task.extra_arguments else task.command
+    seed = seeds.draw() if force else seeds.of_library(task, ledger.list_files())
     log = LOGS / f"{task.name}.log"
     click.echo(f"{task.name}: {command}")
     began = time.monotonic()
-    if not ledger.run_and_record(task, lambda: shell.run(command, log) == 0):
+    if not ledger.run_and_record(task, lambda: shell.run(command, log, seed) == 0):
         for line in log.read_text("utf-8", errors="replace").splitlines()[-TAIL:]:
             click.echo(f"    {line}")
         click.echo(f"{task.name}: FAILED after {_since(began)}; see {log}")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import random
 import shlex
 import signal
 import subprocess
@@ -12,9 +11,8 @@ from contextlib import suppress
 from pathlib import Path
 
 
-def run(command: str, log: Path) -> int:
+def run(command: str, log: Path, seed: int) -> int:
     """Return the command's exit status. `python` in the command is this interpreter."""
-    seed = random.SystemRandom().randrange(10**9)
     environment = os.environ | {
         "SEED": str(seed),
         "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",

@@ -39,7 +39,7 @@ class Task:
 
     name: str
     command: str
-    """A line for bash, in which `$SEED` is a new random number for each run."""
+    """A line for bash, in which `$SEED` is the number that `seeds.py` chooses."""
     inputs: tuple[Files, ...]
     needs_root: bool = False
     needs_idle: bool = False

@@ -136,7 +136,7 @@ def test_task_is_skipped_for_a_reason_only_after_its_prerequisite_has_passed():
     assert take_runs() == ["b"]
 
 
-def test_command_gets_this_python_its_variables_and_a_new_seed():
+def test_forced_command_gets_this_python_its_variables_and_a_new_seed():
     script = "import os, sys; print(sys.executable, os.environ['SHIFT'])"
     tasks = [task("a", then=f'SHIFT=$SEED python -c "{script}"')]
     seeds = set()
@@ -148,6 +148,22 @@ def test_command_gets_this_python_its_variables_and_a_new_seed():
         assert f"SHIFT={seed} " in command
         seeds.add(seed)
     assert len(seeds) == 2
+
+
+def test_seed_changes_only_with_the_library_that_the_task_reads():
+    inputs = (code("gossipgroups/read/", "checker/"),)
+    tasks = [Task(name, f"echo $SEED >>{RUNS}; false", inputs) for name in "ab"]
+
+    def seeds_after_change(path, text):
+        write(path, text)
+        invoke(tasks)
+        return take_runs()
+
+    first = seeds_after_change("gossipgroups/read/rules.py", "1")
+    assert len(set(first)) == len(tasks)
+    assert seeds_after_change("checker/measures.py", "2") == first
+    assert seeds_after_change("gossipgroups/unread.py", "3") == first
+    assert set(seeds_after_change("gossipgroups/read/rules.py", "4")).isdisjoint(first)
 
 
 def save_and_clone(tasks):
