@@ -42,6 +42,12 @@ CASES = {
     "poisoned shard beside another job": Case(
         jobs=(Work("0", 5), Work("9", 3)), faults=(Fault("poison", down=20),)
     ),
+    "member that recovers beside a poisoned shard, and is slow to start its share": Case(
+        jobs=(Work("0", 12),),
+        faults=(Fault("poison", down=700), Fault("raise", "c", down=100, up=40, times=3, at=30)),
+        preset="wan",
+        seed=2,
+    ),
 }
 
 
