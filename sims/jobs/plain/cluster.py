@@ -72,7 +72,7 @@ class JobRun(Run):
     """The highest token in the other members' claims when it began."""
     knew_of_overlap: bool = False
     """Whether another member's claim showed its shard as running when it was cancelled."""
-    was_handed_over: bool = False
+    had_enough_callers: bool = False
     """Whether it was cancelled although its process knew enough callers for `min_members`."""
 
     def __repr__(self) -> str:
@@ -263,7 +263,7 @@ class Cluster:
             run.cancelled = now()
             claims = member.claims_of_others(work)
             run.knew_of_overlap = any(claim.running >> shard & 1 for claim in claims)
-            run.was_handed_over = 1 + len(claims) >= work.min_members
+            run.had_enough_callers = 1 + len(claims) >= work.min_members
             self._notify()
             with trio.CancelScope(shield=True):
                 await trio.sleep(self.case.cleanup)

@@ -83,13 +83,23 @@ def outages(cluster: Cluster, work: Work) -> list[Interval]:
 
 
 def _limited_leads(cluster: Cluster, work: Work) -> list[Interval]:
-    """Return the intervals in which callers with other arguments ran a job, but lacked room for all shards.
+    """Return the intervals in which a caller with other arguments led a job, and had reached its limit.
 
-    Callers that arrive with the right arguments must wait for them, and both sides warn.
+    It may take the lead only while the others cannot run the job. Callers that then arrive with the right
+    arguments must wait for it, and both sides warn.
     """
     runs = [run for run in cluster.runs if run.work == work and run.member.has_other_arguments]
-    other_hosts = set(cluster.case.hosts) - {run.host for run in runs}
-    return [] if cluster.can_run(work, other_hosts) else [(run.started, run.ended) for run in runs]
+    intervals, gaps = [], outages(cluster, work)
+    for member in {run.member.name: run.member for run in runs}.values():
+        own = [run for run in runs if run.member is member]
+        had_no_rival = any(start < own[0].started and member.born < end for start, end in gaps)
+        if not had_no_rival:
+            continue
+        for start, end in pairwise(sorted({time for run in own for time in (run.started, run.ended)})):
+            running = sum(run.started <= start < run.ended for run in own)
+            if cluster.case.limit(member.host, work) == running < work.count:
+                intervals.append((start, end))
+    return intervals
 
 
 def _longest_gap(cluster: Cluster, work: Work, runs: Sequence[JobRun]) -> Interval:
@@ -121,15 +131,19 @@ def _overlaps(cluster: Cluster, runs: Sequence[JobRun]) -> Iterator[Reading]:
 def _check_stale(cluster: Cluster, old: JobRun, new: JobRun) -> Reading:
     """The older run ends soon after its member is back.
 
-    Either run may end after an even split, or if the successor gives up the shard before they meet. Claims
-    show only what runs now, so the members then have no conflict to see. The next owner is checked in turn.
+    Either run may end after an even split, or if the successor gives up the shard before they meet: in a
+    drain, or for balance during a partition. Claims show only what runs now, so the members then have no
+    conflict to see. The next owner is checked in turn. A paused member ends its runs without a conflict.
     """
     away = cluster.episodes_of(old.host, SILENT | FROZEN)
     causes = [one for one in away if one.began <= new.started]
     was_even_split = bool(causes) and causes[-1].is_even_split
     absences = cluster.episodes_of(new.host, {"absent"})
     has_drained = any(one.began <= new.ended and one.ended == inf for one in absences)
-    gave_up_unaware = (has_drained or new.was_handed_over) and not new.knew_of_overlap
+    # Without a majority or a fault of its own, a member with enough callers cancels a run only to move it.
+    was_cut_off = bool(causes) and causes[-1].kind == "isolate"
+    has_moved = was_cut_off and new.had_enough_callers and not new.work.majority
+    gave_up_unaware = (has_drained or has_moved) and not new.knew_of_overlap
     resolved = min(old.ended, new.ended) if was_even_split or gave_up_unaware else old.ended
     lasted = longest(without(new.started, resolved, [(one.began, one.ended) for one in away]))
     survived = resolved >= cluster.ended
