@@ -47,12 +47,16 @@ def _beside_stuck_host(fleet: Fleet) -> Iterator[Reading]:
 
 
 def _starts_through_aliases(fleet: Fleet) -> Iterator[Reading]:
-    """Each start returns with the whole state, and no node takes another for a clone."""
+    """Each start returns with the whole state, and no node takes another for a clone.
+
+    A datagram that is still on its way through an alias when a meeting ends is dropped like a clone's. That
+    happens in few starts, whereas a node that is taken for a clone loses a datagram every second or so.
+    """
     started = [pod for pod in fleet.pods.values() if pod.started < inf]
     partial = [pod for pod in started if pod.missing_groups]
     yield Reading("partial starts", len(partial), 0, partial)
     drops = {pod: pod.coordinator.stats()["refused"].get("elsewhere", 0) for pod in started}
-    yield Reading("elsewhere", sum(drops.values()), 0, drops)
+    yield Reading("elsewhere", sum(drops.values()), len(started), drops)
 
 
 def _away(*pods: Member, kinds: Collection[str] = ("sleep", "suspend", "offline")) -> list[Interval]:
