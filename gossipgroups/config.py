@@ -146,8 +146,8 @@ class Config:
     clusters that started separately merge. They are more frequent while no seed is live.
     """
     reach_interval: float = 1.0
-    """Mean interval between the pings that each dead node is sent by all nodes together, so that partitions
-    heal. The interval is ten times as long if the dead node's port was closed.
+    """Mean interval between pings to a dead node, which let partitions heal. The live nodes share this work,
+    so that together they send one ping per interval. It is ten times as long if the node's port was closed.
     """
     leave_timeout: float = 2.0
     """Maximum wait at shutdown for peers to acknowledge the leave."""
