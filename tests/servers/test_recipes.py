@@ -190,7 +190,7 @@ class Site:
         owners = [pid for word, pid in self.notes if word == "started"]
         expected = [(word, pid) for pid in owners for word in ("started", "cleaned")]
         assert self.notes == (expected[:-1] if self.workers else expected), self.log
-        assert set(self.reasons.values()) == {"left"}, self.log
+        assert set(self.reasons.values()) == {"left"}, f"{self.reasons=}, {self.notes=}\n{self.log}"
         assert self.log.count("Traceback") == self.tracebacks, self.log
 
 
