@@ -45,8 +45,10 @@ class Division:
 
     def targets(self, *, ties_by_rank: bool = False) -> dict[NodeId, int]:
         """Return the shards that each candidate should run."""
+        return self._divide(tuple(self.candidates.values()), ties_by_rank=ties_by_rank)
+
+    def _divide(self, candidates: tuple[Candidate, ...], *, ties_by_rank: bool = False) -> dict[NodeId, int]:
         divide = partial(assign, self._count, ties_by_rank=ties_by_rank, caps_gains=self._caps_gains)
-        candidates = tuple(self.candidates.values())
         assignment = divide(candidates)
         if self.draining and self.count_idle(union(assignment)):
             # The limits leave too little room, so idle shards come before those that a drain still runs.
@@ -66,8 +68,7 @@ class Division:
         """Return the shards that a candidate would get if it did not wait for these."""
         own = self.candidates[node_id]
         candidates = self.candidates | {node_id: own._replace(waiting=own.waiting & ~shards)}
-        assignment = assign(self._count, tuple(candidates.values()), caps_gains=self._caps_gains)
-        return assignment[self._index_of(node_id)]
+        return self._divide(tuple(candidates.values()))[node_id]
 
     def held_by(self, node_id: NodeId) -> int:
         """Return a candidate's shards, without those that it loses in a conflict with another candidate."""

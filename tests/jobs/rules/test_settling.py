@@ -1,0 +1,46 @@
+"""While nothing else changes, a node's claim stops changing. Otherwise its gossip loop would spin."""
+
+from itertools import product
+
+import pytest
+
+from gossipgroups.jobs.rules.claimant import STABLE_TIME, Claimant
+from gossipgroups.jobs.rules.job import Job
+from gossipgroups.jobs.rules.record import UNQUEUED, bitmap_of
+from tests.jobs.rules.stepping import CANDIDATE, peer
+
+pytestmark = pytest.mark.long
+
+COUNT = 3
+MAX_STEPS = 8
+"""Each step can claim, start, cancel or release shards, so this is twice the longest useful sequence."""
+
+
+def settles(job, others, local):
+    claimant = Claimant(job, b"own", 1.0, 1, 0.0)
+    for _ in range(MAX_STEPS):
+        before = claimant.claim
+        claimant.step(others, local._replace(converged=before.version, busy=before.running), STABLE_TIME)
+        if claimant.claim == before:
+            return True
+    return False
+
+
+def peers_of(job):
+    """Yield a candidate and a draining node, with each way in which they can hold the shards."""
+    for holders in product(("nobody", "running", "waiting", "draining"), repeat=COUNT):
+        running, waiting, draining = (
+            bitmap_of(shard for shard, holder in enumerate(holders) if holder == kind)
+            for kind in ("running", "waiting", "draining")
+        )
+        drain = peer(job, b"drain", is_candidate=False, drain=UNQUEUED, running=draining)
+        for penalty, limit in product((0, 1, 3), (0, 1, 2)):
+            yield [peer(job, running=running, waiting=waiting, penalty=penalty, limit=limit), drain]
+
+
+@pytest.mark.parametrize("limit", [None, 1, 2])
+@pytest.mark.parametrize("penalty", [0, 2])
+def test_claim_settles_with_any_shards_in_backoff(penalty, limit):
+    job = Job("g", b"", COUNT, limit=limit)
+    for others, resting in product(peers_of(job), range(2**COUNT)):
+        assert settles(job, others, CANDIDATE._replace(penalty=penalty, resting=resting)), (others, resting)
