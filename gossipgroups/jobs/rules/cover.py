@@ -14,7 +14,7 @@ from gossipgroups.jobs.rules.record import Participant, Shards
 from gossipgroups.protocol.ids import NodeId
 
 HOLD_UP_TIME = 1.0
-"""Seconds for which a failing peer may wait to start a shard before it counts as holding that shard up."""
+"""Seconds for which a failing peer that runs nothing may wait for a shard before it holds that shard up."""
 
 
 class Cover:
@@ -49,7 +49,9 @@ class Cover:
         self.deadline = inf
         for other in failing:
             shards = held_up.get(other.node_id, 0)
-            if untried := other.claim.waiting & ~self._raised:
+            untried = other.claim.waiting & ~self._raised
+            # Members that work must not cover for each other, or each cover would end the other one.
+            if untried and not other.claim.running:
                 since = self._waiting_since[other.node_id] = waiting_since.get(other.node_id, now)
                 if now >= since + HOLD_UP_TIME:
                     shards |= untried

@@ -33,7 +33,8 @@ def test_cover_begins_at_its_deadline():
     ("other", "raised", "running"),
     [
         pytest.param(failing(waiting=POISONED), POISONED, OWN, id="the shard has raised here too"),
-        pytest.param(failing(running=HEALTHY), POISONED, OWN, id="the peer runs its shards"),
+        pytest.param(failing(), POISONED, OWN, id="the peer waits for nothing"),
+        pytest.param(failing(waiting=HEALTHY, running=ANOTHER), POISONED, OWN, id="the peer works too"),
         pytest.param(failing(waiting=HEALTHY, penalty=0), POISONED, OWN, id="the peer has no penalty"),
         pytest.param(failing(waiting=HEALTHY, is_candidate=False), POISONED, OWN, id="the peer has no call"),
         pytest.param(failing(waiting=HEALTHY), 0, OWN, id="this node has no penalty"),
