@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from math import ceil
 
-from sims.jobs.fleet.cases import FleetCase
+from sims.jobs.fleet.cases import FleetCase, Leave
 from sims.jobs.plain.bounds import MAX_HOLD, handover, promise, reunion
 from sims.jobs.plain.cases import Work
 
@@ -60,8 +60,14 @@ def idle(case: FleetCase, changes: int, lost: int) -> float:
 
 
 def balance(case: FleetCase, work: Work) -> float:
-    """How long the workers may take to divide the job, once they are one cluster."""
-    return reunion(case) + MAX_HOLD + idle(case, 1, 0)
+    """How long the workers may take to divide the job, once they are one cluster.
+
+    A machine that returns serves its probation. Without a majority lease, it meanwhile also delays its
+    takeovers if it finds most of its peers lost. That delay is the longer of the two with `wan`.
+    """
+    has_absence = any(isinstance(step, Leave) for step in case.steps)
+    delay = TAKEOVER_PERIODS * case.config.probe_period if has_absence and not work.majority else 0.0
+    return reunion(case) + max(MAX_HOLD, delay) + idle(case, 1, 0)
 
 
 def starts(case: FleetCase, rounds: int) -> int:
