@@ -34,6 +34,8 @@ LIBRARY = code("gossipgroups/")
 LIBRARY_BUT_CALLING = Files(("gossipgroups/",), exceptions=_CALLING)
 CORE = Files(("gossipgroups/",), exceptions=(*_CALLING, *_FRONT_ENDS))
 """What a simulated coordinator consists of: the protocol, jobs, the API and the simulated network."""
+CORE_BUT_JOBS = Files(CORE.prefixes, exceptions=(*CORE.exceptions, "gossipgroups/jobs/"))
+"""Enough for a command that starts no job, although the API and the simulator import that package."""
 CALLING = code(*_CALLING)
 
 _TOOLS = ("calling", "experiments", "jobs", "nemesis", "peers", "repair", "report", "scorecard")

@@ -13,6 +13,7 @@ from checks.inputs import (
     CALLING,
     CHECKS,
     CORE,
+    CORE_BUT_JOBS,
     EVERYTHING,
     EXPLORER,
     LIBRARY,
@@ -30,6 +31,7 @@ NO_SKIPS = "GOSSIPGROUPS_BROWSER=required GOSSIPGROUPS_NETWORKS=required GOSSIPG
 NAMESPACES = ("ip", "nft")
 BROWSER = ("chromium", "chromedriver")
 SIMULATION = (CORE, SIMULATOR)
+SIMULATION_WITHOUT_JOBS = (CORE_BUT_JOBS, SIMULATOR)
 
 PAGE_TESTS = (
     "tests/docs",
@@ -67,6 +69,8 @@ EXPERIMENTS = {
     "large_job": "",
 }
 """The arguments with which each experiment runs for docs/results.md."""
+JOB_EXPERIMENTS = ("rollout", "ablation", "large_job")
+"""Only these start jobs."""
 LARGE_EXPERIMENTS = ("deployment", "large_job")
 """These take an hour each, so they run only if the scorecard's large clusters have changed."""
 
@@ -169,7 +173,11 @@ def _searches() -> Iterator[Task]:
         "tests/protocol/test_key_states.py tests/compat/test_key_upgrade.py",
         (ALL_CODE_BUT_CALLING,),
     )
-    yield Task("search-repairs", "python -m sims.repair --search 400", (*SIMULATION, code("sims/repair/")))
+    yield Task(
+        "search-repairs",
+        "python -m sims.repair --search 400",
+        (*SIMULATION_WITHOUT_JOBS, code("sims/repair/")),
+    )
     yield Task(
         "search-calls",
         "GOSSIPGROUPS_CALL_SCHEDULES=200 python -m pytest tests/calling/test_schedules.py",
@@ -267,20 +275,24 @@ def _experiments() -> Iterator[Task]:
         "fleets": "python -m sims.explore --fleet --seeds 200 --first-seed 98200000",
     }.items():
         yield Task(
-            f"experiment-{name}", command, (*SIMULATION, EXPLORER), then_update="docs/results.md#exploration"
+            f"experiment-{name}",
+            command,
+            (*SIMULATION_WITHOUT_JOBS, EXPLORER),
+            then_update="docs/results.md#exploration",
         )
     yield Task(
         "experiment-repairs",
         "python -m sims.repair --markdown",
-        (*SIMULATION, code("sims/repair/")),
+        (*SIMULATION_WITHOUT_JOBS, code("sims/repair/")),
         then_update="the sentences around the table in docs/results.md#repairs",
         published_by="tables",
     )
-    inputs = (*SIMULATION, code("sims/experiments/"))
+    with_jobs = (*SIMULATION, code("sims/experiments/"))
+    without_jobs = (*SIMULATION_WITHOUT_JOBS, code("sims/experiments/"))
     yield Task(
         "experiment-tuning",
         f"python -m sims.experiments.tuning --out {RESULTS}",
-        inputs,
+        without_jobs,
         then_update="docs/results.md#tuning",
     )
     for name, arguments in EXPERIMENTS.items():
@@ -288,7 +300,7 @@ def _experiments() -> Iterator[Task]:
         yield Task(
             f"experiment-{name}",
             f"python -m sims.experiments.{name} {arguments}".strip() + f" --out {RESULTS}",
-            inputs,
+            with_jobs if name in JOB_EXPERIMENTS else without_jobs,
             after="scorecard" if is_large else None,
             reason_to_skip=partial(experiments.reason_to_skip, name) if is_large else None,
             extra_arguments=partial(experiments.resume_option, name),

@@ -91,14 +91,18 @@ def test_calling_outdates_no_experiment_of_the_protocol(after_change, path):
     assert matching(names, "histories-*") == []
 
 
-@pytest.mark.parametrize(
-    "path", ["gossipgroups/protocol/swim/detector.py", "gossipgroups/jobs/rules/claimant.py"]
-)
-def test_protocol_outdates_every_task_that_runs_the_library(after_change, path):
-    names = after_change(path)
+def test_protocol_outdates_every_task_that_runs_the_library(after_change):
+    names = after_change("gossipgroups/protocol/swim/detector.py")
     assert names == ALL - OF_SINGLE_PAGES - {"tables"}
     commands = "\n".join(task.command + " " for task in TASKS if task.name in names)
     assert [part for part in REQUIRED if part not in commands] == []
+
+
+def test_jobs_outdate_everything_but_the_simulations_that_start_none(after_change):
+    with_jobs = {"experiment-rollout", "experiment-ablation", "experiment-large_job"}
+    without_jobs = (EXPERIMENTS - with_jobs) | {"search-repairs"}
+    names = after_change("gossipgroups/jobs/rules/claimant.py")
+    assert names == ALL - OF_SINGLE_PAGES - {"tables"} - without_jobs
 
 
 def test_job_search_outdates_no_experiment(after_change):

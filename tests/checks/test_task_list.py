@@ -12,11 +12,12 @@ from importlib import import_module
 import click
 import pytest
 
+import gossipgroups
 from checks import experiments
-from checks.inputs import ALL_CODE, ALL_CODE_BUT_CALLING, EVERYTHING
+from checks.inputs import ALL_CODE, ALL_CODE_BUT_CALLING, CORE_BUT_JOBS, EVERYTHING, LIBRARY
 from checks.ledger import list_checkout
 from checks.task import STATE
-from checks.tasks import EXPERIMENTS, LARGE_EXPERIMENTS, TASKS
+from checks.tasks import EXPERIMENTS, JOB_EXPERIMENTS, LARGE_EXPERIMENTS, TASKS
 from sims.experiments import NAMES
 from tests import installed
 from tests.checks.support import ROOT
@@ -24,6 +25,7 @@ from tests.test_architecture import imports
 
 pytestmark = pytest.mark.usefixtures("_in_checkout")
 
+JOBS = "gossipgroups/jobs/"
 OPTIONAL_ENVIRONMENTS = {"explore", "fuzz", "macos"}
 """Longer forms of what CI or a task already runs."""
 WITH_NARROW_INPUTS = [
@@ -133,16 +135,52 @@ def files_imported_from(paths):
     return found
 
 
-@pytest.mark.parametrize("task", WITH_NARROW_INPUTS, ids=lambda task: task.name)
-def test_inputs_include_everything_that_the_command_imports(task):
-    entries = [path_of(main_of(module)) for module, _ in calls_of(task) if module != "pytest"]
+def files_imported_by(task):
+    modules = [module for module, _ in calls_of(task) if module != "pytest"]
+    # An experiment's `__main__` imports its package by name.
+    entries = [path_of(name) for module in modules for name in (module, main_of(module))]
     entries += [word for _, arguments in calls_of(task) for word in arguments if word in sources()]
     entries += [path for path in sources() if path.startswith(f"tests/{task.name}/")]
     if task.name == "wheels":
         entries += [path_of(installed.__name__), *installed.QUICK]
     assert entries
-    imported = {path for path in files_imported_from(entries) if sources()[path].strip()}
+    return {path for path in files_imported_from(entries) if sources()[path].strip()}
+
+
+@cache
+def uses_jobs(path):
+    """Return whether a file imports from the jobs package, or calls one of its public names."""
+    names = [
+        name
+        for name in gossipgroups.__all__
+        if getattr(getattr(gossipgroups, name), "__module__", "").startswith("gossipgroups.jobs")
+    ]
+    is_importer = any(imported.startswith(JOBS) for imported in imported_by(path))
+    return is_importer or bool(re.search(rf"\b({'|'.join(names)})\b", sources()[path]))
+
+
+def files_that_can_start_jobs(task):
+    outside = {path for path in files_imported_by(task) if not path.startswith(JOBS)}
+    return sorted(
+        path
+        for path in outside
+        # The rest of the library only reports on the jobs that others have started.
+        if (path.startswith("gossipgroups/simulator/") or path not in LIBRARY) and uses_jobs(path)
+    )
+
+
+@pytest.mark.parametrize("task", WITH_NARROW_INPUTS, ids=lambda task: task.name)
+def test_inputs_include_everything_that_the_command_imports(task):
+    imported = files_imported_by(task)
+    if CORE_BUT_JOBS in task.inputs:
+        assert files_that_can_start_jobs(task) == []
+        imported = {path for path in imported if not path.startswith(JOBS)}
     assert sorted(imported - set(task.select_inputs(imported))) == []
+
+
+@pytest.mark.parametrize("name", ["scorecard", *(f"experiment-{name}" for name in JOB_EXPERIMENTS)])
+def test_task_that_starts_jobs_is_recognised(name):
+    assert files_that_can_start_jobs(next(task for task in TASKS if task.name == name))
 
 
 def test_every_input_exists():
