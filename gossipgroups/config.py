@@ -147,7 +147,8 @@ class Config:
     """
     reach_interval: float = 1.0
     """Mean interval between pings to a dead node, which let partitions heal. The live nodes share this work,
-    so that together they send one ping per interval. It is ten times as long if the node's port was closed.
+    so that together they send one ping per interval. The interval is ten times as long if the node's port
+    was closed.
     """
     leave_timeout: float = 2.0
     """Maximum wait at shutdown for peers to acknowledge the leave."""
