@@ -34,9 +34,21 @@ class Division:
         """Return whether any candidate is in this tier."""
         return any(candidate.tier is tier for candidate in self.candidates.values())
 
-    def faulty_candidates(self) -> set[NodeId]:
-        """Return the candidates that have failed or are suspected."""
-        return {node_id for node_id, one in self.candidates.items() if one.tier >= Tier.FAILED}
+    def successors(self) -> set[NodeId]:
+        """Return the candidates whose number a drain waits to see restored.
+
+        Penalties come and go while any shard raises, so they must look like neither departures nor arrivals.
+        A new candidate counts once it would get its share, and a suspect gains nothing.
+        """
+        healthy = Tier.STEADY if self.has_tier(Tier.STEADY) else Tier.NEW
+        return {node_id for node_id, one in self.candidates.items() if one.tier in (healthy, Tier.FAILED)}
+
+    def broken_candidates(self) -> set[NodeId]:
+        """Return the candidates that have failed and run nothing, if there are better ones."""
+        idle = {
+            node_id for node_id, one in self.candidates.items() if one.tier is Tier.FAILED and not one.running
+        }
+        return idle.difference(self.best_weights())
 
     def best_weights(self) -> dict[NodeId, int]:
         """Return the candidates in the best tier, and their weights."""

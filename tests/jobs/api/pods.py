@@ -27,6 +27,8 @@ class Pods:
     def __init__(self, cluster):
         self.network = cluster.network
         self.runs = Runs()
+        self.raises = lambda _name, _shard: False
+        """Decides whether a shard raises at its start on the pod with this name."""
         self._cluster = cluster
         self._all = []
 
@@ -38,6 +40,8 @@ class Pods:
         self._cluster.publish("service", (one.name for one in self._all if one.exited == inf))
 
         async def serve(shard):
+            if self.raises(pod.name, shard):
+                raise ValueError("injected")
             # Two waits, so that a pause leaves some of the cleanup undone.
             await self.runs.serve(pod.name, shard, load=pod.load, cleanup=[cleanup / 2] * 2)
 

@@ -136,3 +136,25 @@ def test_limited_room_goes_to_idle_shards_before_those_of_a_drain():
 def test_second_drain_can_only_shorten_the_first():
     assert DrainTimes(wait=5, deadline=20).earliest(DrainTimes(wait=8, deadline=10)) == (5, 10)
     assert DrainTimes(wait=5, deadline=20).earliest(None) == (5, 20)
+
+
+@pytest.mark.parametrize(("penalty_of_peers", "is_needed"), [(0, False), (1, True)])
+def test_idle_member_that_has_failed_needs_no_replacement_beside_healthy_ones(penalty_of_peers, is_needed):
+    claimant = Claimant(Job("g", b"", 4, min_members=2), b"own", 1.0, 1, 0.0)
+    others = [
+        peer(SHARDS, name, running=shards, penalty=penalty_of_peers)
+        for name, shards in ((b"first", 0b0011), (b"second", 0b1100))
+    ]
+    claimant.step(others, Conditions(is_candidate=True, penalty=2), 0.0)
+    for now in (5.0, 10.0):
+        claimant.step(others, DRAINING._replace(busy=0, penalty=2), now)
+    assert claimant.is_needed == is_needed
+
+
+def test_drain_does_not_wait_for_the_replacement_of_a_broken_peer():
+    broken = peer(SHARDS, penalty=1)
+    claimant, _ = holding(SHARDS, [broken])
+    claimant.step([broken], DRAINING, 4.0)
+    for now in (5.0, 6.0):
+        claimant.step([peer(SHARDS, b"replacement")], DRAINING, now)
+    assert claimant.claim.stopping == 0b1111

@@ -43,8 +43,8 @@ STATES = {"steady": {}, "new": {"is_new": True}, "failed": {"penalty": 1}, "slow
 
 
 @pytest.mark.parametrize("before", ["absent", *STATES])
-def test_drain_waits_only_for_lack_of_an_additional_or_recovered_member(before):
-    """In particular, a replacement on which a shard raises must not stall the handover."""
+def test_drain_waits_only_for_lack_of_an_additional_member_that_can_gain_shards(before):
+    """In particular, neither the beginning nor the end of a penalty changes the wait."""
     for during in product(STATES, repeat=2):
         claimant, local = holding(SHARDS, [] if before == "absent" else [peer(SHARDS, **STATES[before])])
         draining = local._replace(is_candidate=False, drain_at=40.0)
@@ -52,8 +52,17 @@ def test_drain_waits_only_for_lack_of_an_additional_or_recovered_member(before):
         claimant.step([first], draining, 1.1)
         for now in (1.2, 5.0, 10.0):
             claimant.step([then], draining, now)
-        was_always_faulty = {before, *during} <= {"failed", "slow"}
-        assert bool(claimant.claim.running) == (before == "steady" or was_always_faulty), during
+        is_additional = before in ("absent", "new", "slow")
+        can_gain = during[-1] != "slow"
+        assert (claimant.claim.running == 0) == (is_additional and can_gain), during
+
+
+def test_sole_member_that_was_unresponsive_still_waits_for_a_replacement():
+    claimant, local = holding(SHARDS, [])
+    claimant.step([], local._replace(is_unresponsive=True), 2.0)
+    for now in (3.0, 10.0):
+        claimant.step([], local._replace(is_candidate=False, drain_at=40.0), now)
+    assert claimant.claim.running == 0b1111
 
 
 def test_only_the_first_of_several_changes_of_weight_postpones_the_moves():
