@@ -293,7 +293,8 @@ def _experiments() -> Iterator[Task]:
         "experiment-tuning",
         f"python -m sims.experiments.tuning --out {RESULTS}",
         without_jobs,
-        then_update="docs/results.md#tuning",
+        then_update="docs/tuning.svg, and the sentences around the table in docs/results.md#tuning",
+        published_by="tables",
     )
     for name, arguments in EXPERIMENTS.items():
         is_large = name in LARGE_EXPERIMENTS
@@ -310,7 +311,9 @@ def _experiments() -> Iterator[Task]:
 
 def _manual() -> Iterator[Task]:
     """These come last: `tables` edits pages, and experiments record whether the checkout is clean."""
-    results = Files((f"{RESULTS}/", f"{OUTPUT}/benchmark-calling.", f"{OUTPUT}/experiment-repairs."))
+    results = Files(
+        (f"{RESULTS}/", f"{OUTPUT}/benchmark-calling.", f"{OUTPUT}/experiment-repairs."), has_markdown=True
+    )
     yield Task(
         "tables",
         f"python -m sims.report --results {RESULTS} --document docs/results.md && python -m checks.tables",
