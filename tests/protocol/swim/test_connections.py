@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
+from operator import sub
 from random import Random
+from statistics import median
 
 import pytest
 from hypothesis import given
@@ -189,8 +191,7 @@ def test_blocked_tcp_does_not_slow_crash_detection() -> None:
         if blocked:
             simulation.tcp.blocked.update(process.host for process in simulation.processes.values())
             simulation.tcp.reset()
-            simulation.advance(5)
-        simulation.advance(seed / 10)
+        simulation.advance(5 + seed / 10)
         crashed_at = simulation.now
         simulation.crash(simulation.processes[address_of(1)])
         simulation.advance(5)
@@ -199,7 +200,9 @@ def test_blocked_tcp_does_not_slow_crash_detection() -> None:
 
     blocked = [detection_time(seed, 3, blocked=True) for seed in range(0, 10, 2)]
     without = [detection_time(seed, 0, blocked=False) for seed in range(0, 10, 2)]
-    assert sum(blocked) <= 1.2 * sum(without)
+    assert max(blocked) < 1.2 * Config.lan().probe_period
+    # If a crash coincides with a probe, one run of a pair can wait a whole period longer than the other.
+    assert median(map(sub, blocked, without)) < DETECTION_TIME
 
 
 def test_connection_resets_cause_no_suspicions() -> None:
