@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
-from operator import sub
 from random import Random
-from statistics import median
 
 import pytest
 from hypothesis import given
@@ -201,8 +199,10 @@ def test_blocked_tcp_does_not_slow_crash_detection() -> None:
     blocked = [detection_time(seed, 3, blocked=True) for seed in range(0, 10, 2)]
     without = [detection_time(seed, 0, blocked=False) for seed in range(0, 10, 2)]
     assert max(blocked) < 1.2 * Config.lan().probe_period
-    # If a crash coincides with a probe, one run of a pair can wait a whole period longer than the other.
-    assert median(map(sub, blocked, without)) < DETECTION_TIME
+    # The runs of a pair differ by a few latencies. Only if the crash falls that close to a probe, which is
+    # rare, can one of them wait for the next probe.
+    delays = sorted(slow - usual for slow, usual in zip(blocked, without, strict=True))
+    assert delays[-2] < 0.01, delays
 
 
 def test_connection_resets_cause_no_suspicions() -> None:
