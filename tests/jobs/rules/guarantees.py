@@ -57,10 +57,18 @@ def check_no_overlap(workload, schedule):
     return trial
 
 
-def check_handover(workload, schedule):
-    """Runs overlap only if one process, when it started its run, did not consider the other alive."""
-    trial = Trial(workload).play(schedule)
+def _first_overlaps(trial):
+    """Leave out an overlap that only continues, because the later owner repeats its job under one claim."""
+    first = {}
     for old, new in trial.overlaps():
+        first.setdefault((old, new.app, new.token), (old, new))
+    return first.values()
+
+
+def check_handover(workload, schedule):
+    """An overlap begins only if one process, when it started its run, did not consider the other alive."""
+    trial = Trial(workload).play(schedule)
+    for old, new in _first_overlaps(trial):
         missed_old = old.app.node_id not in new.alive
         missed_new = new.app.born <= old.began and new.app.node_id not in old.alive
         assert missed_old or missed_new, f"runs overlap: {old} and {new}"

@@ -15,7 +15,7 @@ from gossipgroups.jobs.rules.claimant import Claimant
 from gossipgroups.jobs.rules.majority import MajorityClaimant
 from gossipgroups.jobs.runtime import table
 from gossipgroups.jobs.runtime.table import JobTable
-from gossipgroups.testing import BadLines, Crash, Partition, Schedule, Start, Stop, Wait
+from gossipgroups.testing import BadLines, Crash, Heal, Partition, Pause, Resume, Schedule, Start, Stop, Wait
 from gossipgroups.testing.strategies import PATIENT
 from tests.jobs.rules.guarantees import CLEANUP, cases, check_handover, check_majority, check_no_overlap
 from tests.jobs.rules.mutation import mutate
@@ -48,6 +48,19 @@ def test_runs_overlap_only_if_a_process_was_not_considered_alive(backend, data):
 @given(st.data())
 def test_majority_prevents_overlap(backend, data):
     check_majority(*data.draw(cases(backend, has_majority=True)))
+
+
+@pytest.mark.parametrize("fault", [(Pause("a"), Resume("a")), (Partition(frozenset("a")), Heal())], ids=repr)
+def test_repeated_job_does_not_prolong_an_overlap(fault):
+    """The successor's job returns and is called again while the outdated run still cleans up."""
+    begin, end = fault
+    steps = (begin, Wait(10), end, Wait(CLEANUP / 2), Disturb("c", "return"))
+    trial = check_handover(Workload(cleanup=CLEANUP), Schedule(("a", "b", "c"), steps, 0))
+    (outdated, takeover), (_, repeat) = trial.overlaps()
+    assert outdated.app.host == "a"
+    assert outdated.app.node_id in repeat.alive
+    assert repeat.token == takeover.token > outdated.token
+    assert outdated.ended < repeat.began + CLEANUP
 
 
 SHARDS = Workload(shards=7)

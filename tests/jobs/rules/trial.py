@@ -73,6 +73,8 @@ class Run:
     began: float
     alive: frozenset
     """The nodes that its process considered alive when it began."""
+    token: int
+    """Its fencing token, which the runs under one claim share."""
     is_cancelled: bool = False
     ended: float = inf
 
@@ -201,7 +203,7 @@ class App:
             return
         nodes = snapshot_of(self.coordinator).nodes()
         alive = frozenset(node.node_id for node in nodes if node.status == gg.Status.ALIVE)
-        run = Run(self, (key, shard), trio.current_time(), alive)
+        run = Run(self, (key, shard), trio.current_time(), alive, gg.fencing_token())
         self._trial.runs.append(run)
         try:
             await self._events["end"].wait()
