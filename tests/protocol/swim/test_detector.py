@@ -387,6 +387,19 @@ def test_new_incarnation_restarts_suspicion() -> None:
     assert rig.status() is Status.SUSPECT
 
 
+@pytest.mark.parametrize(("incarnation", "status"), [(0, Status.DEAD), (1, Status.SUSPECT)])
+def test_later_suspect_register_keeps_the_timer_only_at_the_same_incarnation(incarnation, status):
+    rig = Rig(8)
+    for accuser in (3, 4, 5):
+        rig.detector.on_accusation(an_accusation(accuser), 0.0)
+    # The address breaks the tie between two registers of one incarnation and status.
+    later = NodeRegister(an_id(TARGET), incarnation, Status.SUSPECT, an_address(8), "n1")
+    assert rig.learn(later, SHORTEST - 1)
+    assert len(rig.accusations()) == (3 if incarnation == 0 else 0)
+    rig.detector.tick(SHORTEST)
+    assert rig.status() is status
+
+
 def test_suspicion_without_known_accuser_times_out() -> None:
     rig = Rig(8)
     rig.learn(a_node(TARGET, 0, Status.SUSPECT), 0.0)
