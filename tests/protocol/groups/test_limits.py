@@ -575,6 +575,19 @@ def test_evicting_group_emits_deletion_and_completes_its_operations() -> None:
         assert names[5] not in node._convergence._scopes
 
 
+def test_evicting_group_ends_its_local_memberships():
+    evicting, evicted = sorted(GROUPS[:2], key=lambda name: eviction_priority(GroupRegister(name, 1)))
+    wire = Wire(1, limits=Limits(groups=1))
+    (node,) = wire.nodes
+    for member in ("a", "b"):
+        wire.submit(node, Join(evicted, member, NOTHING, create=True, token=f"join of {member}"))
+    wire.run(1)
+    flood(node, [GroupRegister(evicting, 1)], wire)
+    assert set(node.state.replica.groups) == {evicting}
+    assert node.state.memberships.ended == [("join of a", "removed"), ("join of b", "removed")]
+    assert node.state.memberships.members(evicted) == []
+
+
 # Logging.
 
 
