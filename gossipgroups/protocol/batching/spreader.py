@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Collection
+from functools import partial
 from math import inf
 from typing import Protocol
 
@@ -42,7 +43,8 @@ class BatchSpreader:
         self._schedule = schedule
         self._new: list[tuple[MembershipRegister, NodeId]] = []
         """The updates since the last `send`, with their senders."""
-        self._batches: dict[int, _Batch] = defaultdict(lambda: _Batch(state, schedule, pause, outbox))
+        # The simulator deep-copies nodes, which copies the arguments of a partial but not those of a closure.
+        self._batches: dict[int, _Batch] = defaultdict(partial(_Batch, state, schedule, pause, outbox))
         """The batches with unsent updates, by the digest that selects their root."""
         self.deadline: float = inf
         """The time of the next timeout in `send`."""
