@@ -15,7 +15,8 @@ from tests.support.releases import SINCE_0_6, Release
 
 
 @pytest.mark.parametrize(
-    ("version", "faults", "seconds"), [("0.6.0", 5, 31), ("0.7.0", 5, 29), ("0.8.0", 7, 33), ("0.9.0", 6, 43)]
+    ("version", "faults", "seconds"),
+    [("0.6.0", 5, 31), ("0.7.0", 5, 29), ("0.8.0", 7, 33), ("0.9.0", 6, 43), ("0.10.0", 11, 33)],
 )
 def test_saved_history_keeps_its_verdict(version, faults, seconds, tmp_path):
     with tarfile.open(Path(__file__).with_name(f"history-{version}.tar.xz")) as archive:

@@ -61,6 +61,8 @@ OPTIONS = (
     "drain_timeout=10",
     "stall_tolerance=0.05",
     "forget_after=86400",
+    # Since 9a24505c.
+    "return_timeout=6",
 )
 TOOZ_URL = "gossip://[::1]:7946,127.0.0.1:7946/blue"
 """tooz parses URLs with urllib, which since Python 3.11.12 rejects a bracketed host after another host."""

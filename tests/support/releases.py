@@ -40,8 +40,9 @@ COMMITS = (
     "997d9da",
     "cd70f01a",
     "8b341762",
+    "9a24505c",
 )
-"""The released commits, oldest first: 0.1.0 to 0.9.0."""
+"""The released commits, oldest first: 0.1.0 to 0.10.0."""
 SINCE_0_3 = COMMITS[2:]
 """Those that have `ask`, `run_shards`, `Majority` and scenario files."""
 SINCE_0_4 = COMMITS[3:]
