@@ -27,6 +27,8 @@ LIMIT = 300.0
 """Seconds after which a scenario that has not finished is an error."""
 MERGES = 10
 """Merges per run, because only some of them deliver the member by repair."""
+STARTS = 10
+"""Starts per run, because only some of the joins that follow them have to wait for a retry."""
 DISTANT_ROUND_TRIP = 0.3
 HEALING_MARGIN = 0.15
 QUEUE_DELAY, QUEUE_GROWTH, QUEUE_SECONDS = 3.0, 0.5, 30
@@ -212,13 +214,24 @@ def turns_of_kill(nodes: int, seed: int) -> float:
     return _count_turns(nodes, seed, Simulation.crash)
 
 
-def turns_of_join(nodes: int, seed: int) -> float:
-    """Return the mean turns of an observer after a new node starts and joins the group."""
+def join_after_start(nodes: int, seed: int) -> float:
+    """Return the mean milliseconds that a join takes if a node makes it as soon as it has started."""
+    durations = Durations()
+    simulation, contacts = _cluster(nodes, seed, durations)
 
-    def join(simulation: Simulation, contact: Process) -> None:
-        _join_when_ready(simulation, simulation.start(address_of(nodes), seeds=[contact.address]))
+    def join(number: int) -> float:
+        contact = simulation.random.choice(contacts)
+        process = simulation.start(address_of(nodes + number), seeds=[contact.address])
+        durations.longest = 0.0
+        _join_when_ready(simulation, process)
+        _wait(simulation, lambda: process.host in process.node.reports.reported(GROUP))
+        make_whole(simulation)
+        seconds = durations.longest
+        simulation.stop(process)
+        simulation.advance(0.5)
+        return seconds
 
-    return _count_turns(nodes, seed, join)
+    return 1000 * fmean(map(join, range(STARTS)))
 
 
 def merge_repeatedly(nodes: int, seed: int) -> float:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 from pathlib import Path
+from statistics import median
 
 import pytest
 from click.testing import CliRunner
@@ -12,10 +13,10 @@ from gossipgroups.protocol import node
 from gossipgroups.protocol.swim.closed_port_hosts import ClosedPortHosts
 from gossipgroups.protocol.swim.live import LiveSet
 from sims.experiments import __main__ as run_several
-from sims.experiments.ablation import EXPERIMENT, Case, run, tables
+from sims.experiments.ablation import EXPERIMENT, Case, cases, run, tables
 from sims.experiments.ablation.mechanisms import MECHANISMS
 from sims.experiments.ablation.stubs import find_target, replaced, returning
-from sims.experiments.experiment import PLOT, ROWS, RUN, read_rows
+from sims.experiments.experiment import PLOT, ROWS, RUN, Scale, read_rows
 
 pytestmark = pytest.mark.usefixtures("untraced")
 
@@ -88,6 +89,24 @@ def test_command_measures_the_gain_of_one_mechanism(tmp_path: Path) -> None:
     assert sum(row["with"] for row in rows) < sum(row["without"] for row in rows)
     assert "--mechanism awaited-probes" in (folder / RUN).read_text("utf-8")
     assert "awaited-probes" in (folder / PLOT).read_text("utf-8")
+
+
+def median_costs(name: str) -> tuple[float, float]:
+    """Return the medians that the table shows for a mechanism: with it and without it."""
+    scale = Scale(quick=False, seed=0, options={"mechanism": [name]})
+    rows = [row for case in cases(scale) for row in run(case)]
+    return median(row["with"] for row in rows), median(row["without"] for row in rows)
+
+
+def test_row_of_detours_shows_false_deaths() -> None:
+    enabled, disabled = median_costs("detours")
+    assert enabled < disabled
+
+
+def test_row_of_held_initial_acks_shows_slower_joins() -> None:
+    enabled, disabled = median_costs("held-initial-acks")
+    assert enabled > 0, "no join was timed"
+    assert disabled > 1.75 * enabled
 
 
 def test_table_counts_gains_and_losses() -> None:
