@@ -44,6 +44,24 @@ def test_slow_peer_counts_only_until_it_leaves():
     assert patience.stands_back
 
 
+def test_complete_recovery_ends_standing_back_and_shortens_the_wait_until_the_next_miss():
+    patience = after_misses(3)
+    patience.step(PROMPT, responded_at=3.0, now=3.0)
+    assert (patience.stands_back, patience.timeout) == (True, 8)
+    patience.step(PROMPT, responded_at=4.0, now=4.0)
+    assert (patience.stands_back, patience.timeout) == (False, 4)
+    patience.add_miss()
+    patience.step(PROMPT, responded_at=4.0, now=8.0)
+    assert (patience.stands_back, patience.timeout) == (True, 16)
+
+
+def test_member_that_stands_back_polls_its_application_once_a_second():
+    patience = after_misses(3)
+    for now, must_poll, deadline in ((0.5, False, 1.0), (1.0, True, 2.0), (1.5, False, 2.0)):
+        patience.step(PROMPT, responded_at=now, now=now)
+        assert (patience.must_poll, patience.deadline) == (must_poll, deadline)
+
+
 def time_of_recovery(patience, is_blocked):
     """Play an application that answers a poll as soon as it is not blocked."""
     responded_at, is_asked = 0.0, False
