@@ -4,7 +4,7 @@ from math import inf
 
 import pytest
 
-from gossipgroups.jobs.rules.claimant import Conditions
+from gossipgroups.jobs.rules.claimant import Claimant, Conditions
 from gossipgroups.jobs.rules.majority import max_deferral
 from gossipgroups.jobs.rules.record import Claim
 from tests.jobs.rules.stepping import CANDIDATE, PROMISE_TIME, SHARDS, VOTED, peer, voter
@@ -37,6 +37,12 @@ def test_lost_voter_shortens_no_running_lease():
     claimant = leased()
     claimant.step([], CANDIDATE, 21.0)
     assert (claimant.claim.running, claimant.lease_end(0)) == (0b11, 26.0)
+
+
+def test_claimant_steps_at_the_end_of_a_lease_that_precedes_the_next_renewal():
+    claimant = leased()
+    claimant.step([], CANDIDATE, 25.5)
+    assert claimant.deadline == 26.0
 
 
 def test_waiting_shard_loses_its_lease_and_token_with_the_vote():
@@ -86,6 +92,19 @@ def test_new_claim_draws_a_ticket_without_waiting_for_the_renewal():
     assert claimant.claim.ticket != ticket
 
 
+def test_further_shard_gets_its_lease_only_from_votes_for_a_later_ticket():
+    claimant = voter()
+    for _ in range(3):
+        claimant.step([vote(claimant, running=0b10)], CANDIDATE, 20.0)
+    early = vote(claimant)
+    for _ in range(3):
+        claimant.step([early], CANDIDATE, 20.5)
+    assert (claimant.claim.running, claimant.lease_end(1)) == (0b01, -inf)
+    for _ in range(2):
+        claimant.step([vote(claimant)], CANDIDATE, 20.5)
+    assert (claimant.claim.running, claimant.lease_end(1)) == (0b11, 26.5)
+
+
 def test_vote_from_before_a_shard_was_claimed_is_no_witness_of_its_token():
     claimant = voter()
     claimant.step([peer(VOTED, running=0b10)], CANDIDATE, 20.0)
@@ -110,11 +129,12 @@ def test_vote_gives_no_lease_on_a_refused_shard():
     assert (claimant.claim.running, claimant.tokens.shards) == (0b10, 0b10)
 
 
-def test_voter_that_refuses_a_shard_is_no_witness_of_its_token():
+@pytest.mark.parametrize(("refused", "running"), [(0b01, 0b10), (0b10, 0b01)])
+def test_voter_that_refuses_a_shard_is_no_witness_of_its_token(refused, running):
     claimant = voter()
     for _ in range(4):
-        claimant.step([vote(claimant, b"a", fence=0), vote(claimant, b"b", refused=0b01)], CANDIDATE, 20.0)
-    assert (claimant.claim.running, claimant.tokens.shards) == (0b10, 0b11)
+        claimant.step([vote(claimant, b"a", fence=0), vote(claimant, b"b", refused=refused)], CANDIDATE, 20.0)
+    assert (claimant.claim.running, claimant.tokens.shards) == (running, 0b11)
 
 
 def test_claimant_steps_again_at_once_only_after_its_own_vote_changed():
@@ -123,6 +143,20 @@ def test_claimant_steps_again_at_once_only_after_its_own_vote_changed():
     assert claimant.deadline == 20.0
     claimant.step([], CANDIDATE, 20.0)
     assert claimant.deadline == 21.0
+
+
+def test_voter_that_waits_for_no_shard_needs_no_step_after_its_vote():
+    claimant = voter()
+    claimant.step([peer(VOTED, waiting=1, ticket=b"1" * 8)], Conditions(is_candidate=False), 20.0)
+    assert (claimant.claim.votes, claimant.deadline) == (b"1" * 8, 21.0)
+
+
+def test_refusal_waits_for_the_next_regular_update():
+    claimant, local = voter(), Conditions(is_candidate=False)
+    claimant.step([], local, 1.0)
+    published = claimant.claim
+    claimant.step([peer(VOTED, waiting=1, ticket=b"1" * 8)], local, 1.5)
+    assert claimant.claim == published
 
 
 @pytest.mark.parametrize(("state", "is_prompt"), [("waiting", True), ("running", False)])
@@ -141,6 +175,10 @@ def test_new_voter_refuses_everything_for_as_long_as_a_promise_lasts(now, refuse
     claimant = voter()
     claimant.step([], Conditions(is_candidate=False), now)
     assert claimant.claim.refused == refused
+
+
+def test_job_without_a_majority_has_no_lease_that_could_end():
+    assert Claimant(SHARDS, b"own", 1.0, 1, 0.0).lease_end(0) == inf
 
 
 def test_write_is_deferred_by_at_most_a_sixth_of_the_lease():

@@ -7,6 +7,7 @@ from gossipgroups.jobs.rules.claimant import Conditions
 from gossipgroups.jobs.rules.job import Job
 from gossipgroups.jobs.rules.majority import MajorityClaimant
 from gossipgroups.jobs.rules.record import Claim, Participant
+from tests.jobs.rules.stepping import CANDIDATE, PROMISE_TIME, VOTED, peer, voter
 
 JOB = Job("g", b"", None, Majority(of=3, lease=6))
 PROMPT, LATE = 1, 4
@@ -15,13 +16,13 @@ PROMPT, LATE = 1, 4
 class Owner:
     """A claimant that runs the job, and draws a ticket every second."""
 
-    def __init__(self):
-        self.claimant = MajorityClaimant(JOB, JOB.majority, b"own", 1.0, 1, 0.0)
-        self.now, self.claims, self.vote = 20, [], Claim(JOB.arguments)
+    def __init__(self, job=JOB):
+        self.claimant = MajorityClaimant(job, job.majority, b"own", 1.0, 1, 0.0)
+        self.now, self.claims, self.vote = 20, [], Claim(job.arguments)
         self.run(10, PROMPT)
         assert self.claimant.claim.running
 
-    def run(self, seconds, delay, voter=b"voter"):
+    def run(self, seconds, delay, voter=b"voter", is_suspect=False):
         """Return whether it warns in each second. Votes take `delay` seconds, or are lost if `None`."""
         warnings = []
         for _ in range(seconds):
@@ -30,7 +31,8 @@ class Owner:
             if delay is not None:
                 seen = self.claims[-delay]
                 self.vote = self.vote._replace(votes=seen.ticket, fence=seen.fence)
-            self.claimant.step([Participant(voter, 2.0, self.vote)], Conditions(is_candidate=True), self.now)
+            peers = [Participant(voter, 2.0, self.vote, is_suspect)]
+            self.claimant.step(peers, Conditions(is_candidate=True), self.now)
             warnings.append("lease of 6 s is too short" in (self.claimant.obstacle or ""))
         return warnings
 
@@ -50,6 +52,12 @@ def test_fourth_late_renewal_is_reported():
     owner = Owner()
     # The first seconds bring only the votes that have already arrived.
     assert owner.run(LATE + 3, LATE) == [*[False] * (LATE + 2), True]
+
+
+def test_late_renewals_do_not_hide_that_limits_leave_shards_idle():
+    owner = Owner(Job("g", b"", 2, JOB.majority, limit=1))
+    owner.run(20, LATE)
+    assert "leave 1 shard(s) idle" in owner.claimant.obstacle
 
 
 @pytest.mark.parametrize("delay", [PROMPT, None])
@@ -74,6 +82,12 @@ def test_delays_while_voters_are_replaced_are_not_blamed_on_the_lease():
         assert not any(owner.run(3, LATE, voter=b"%d" % number))
 
 
+def test_delays_while_a_voter_is_suspected_on_and_off_are_not_blamed_on_the_lease():
+    owner = Owner()
+    for is_suspect in (True, False) * 3:
+        assert not any(owner.run(3, LATE, is_suspect=is_suspect))
+
+
 @pytest.mark.parametrize(
     ("alive", "text"),
     [
@@ -89,3 +103,35 @@ def test_suspect_is_not_said_to_be_running(alive, text):
     peers = [Participant(b"%d" % n, 0.0, Claim(JOB.arguments), is_suspect=n == 0) for n in range(alive + 1)]
     claimant.step(peers, Conditions(is_candidate=True), 20.0)
     assert claimant.obstacle.startswith(text)
+
+
+def test_member_whose_job_has_returned_is_not_one_too_many():
+    claimant, others = voter(), [peer(VOTED, b"a"), peer(VOTED, b"b"), peer(VOTED, b"c", has_returned=True)]
+    claimant.step(others, Conditions(is_candidate=False), 20.0)
+    assert claimant.obstacle is None
+
+
+def test_lack_of_voters_is_reported_only_by_a_node_that_waits_for_a_lease():
+    claimant = voter()
+    claimant.step([], Conditions(is_candidate=False), 20.0)
+    assert claimant.obstacle is None
+    for _ in range(2):
+        claimant.step([], CANDIDATE, 20.0)
+    assert claimant.obstacle == "its lease needs 2 votes, but only 1 can vote"
+
+
+def test_missing_votes_are_not_reported_while_the_node_is_too_new_to_vote():
+    claimant, silent = voter(), [peer(VOTED, is_candidate=False)]
+    claimant.step(silent, CANDIDATE, 20.0)
+    claimant.rejoin(40.0)
+    claimant.step(silent, CANDIDATE, 40.0 + PROMISE_TIME - 0.01)
+    assert claimant.obstacle is None
+    claimant.step(silent, CANDIDATE, 40.0 + PROMISE_TIME + 0.01)
+    assert "fewer than 2 processes vote" in claimant.obstacle
+
+
+def test_shard_that_has_a_lease_is_not_said_to_lack_votes():
+    claimant = voter()
+    for now in (20.0, 40.0, 40.0):
+        claimant.step([peer(VOTED, is_candidate=False, votes=claimant.claim.ticket)], CANDIDATE, now)
+    assert (claimant.claim.waiting, claimant.lease_end(0), claimant.obstacle) == (0b11, 46.0, None)
