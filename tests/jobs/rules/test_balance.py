@@ -99,6 +99,11 @@ def test_waiting_shard_stays_with_its_first_claimant():
     assert assign(2, (Candidate(), Candidate(waiting=0b01), Candidate(waiting=0b01))) == (0b10, 0b01, 0)
 
 
+def test_candidate_keeps_its_running_shards_first_and_then_those_that_it_waits_for():
+    assert assign(2, (Candidate(running=0b10, waiting=0b01), Candidate())) == (0b10, 0b01)
+    assert assign(3, (Candidate(running=0b001, waiting=0b100), Candidate())) == (0b101, 0b010)
+
+
 def test_conflict_goes_to_the_highest_epoch():
     assert assign(1, (Candidate(running=1, epoch=4), Candidate(running=1, epoch=5))) == (0, 1)
     assert assign(1, (Candidate(running=1), Candidate(running=1, epoch=1))) == (0, 1)
@@ -122,6 +127,16 @@ def test_steady_candidate_gains_at_most_twice_its_share_while_a_new_one_has_room
     assert shares(60, Candidate(running=2**30 - 1), *new) == [30, 6, 6, 6, 6, 6]
     assert shares(60, Candidate(), *[Candidate(tier=Tier.NEW, limit=1)] * 5) == [55, 1, 1, 1, 1, 1]
     assert shares(60, Candidate(), *[Candidate(tier=Tier.FAILED)] * 5) == [60, 0, 0, 0, 0, 0]
+
+
+def test_failed_candidates_do_not_lower_the_cap():
+    new, failed = [Candidate(tier=Tier.NEW)] * 5, [Candidate(tier=Tier.FAILED)] * 6
+    assert shares(60, Candidate(), *new, *failed) == [20, *[8] * 5, *[0] * 6]
+
+
+def test_failed_candidate_beyond_the_cap_does_not_gain_like_a_new_one():
+    failed, small = Candidate(running=2**10 - 1, tier=Tier.FAILED), [Candidate(tier=Tier.NEW, limit=1)] * 9
+    assert shares(40, failed, Candidate(tier=Tier.NEW), *small) == [10, 21, *[1] * 9]
 
 
 def test_gains_are_not_capped_without_a_new_candidate():

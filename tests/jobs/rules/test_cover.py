@@ -29,6 +29,13 @@ def test_cover_begins_at_its_deadline():
     assert (cover.is_active, cover.deadline) == (True, inf)
 
 
+def test_deadline_is_that_of_the_peer_that_has_waited_longest():
+    cover, first = Cover(), failing(waiting=HEALTHY)
+    cover.step([first], POISONED, OWN, 5.0)
+    cover.step([first, failing(name=b"second", waiting=ANOTHER)], POISONED, OWN, 5.5)
+    assert cover.deadline == 5.0 + HOLD_UP_TIME
+
+
 @pytest.mark.parametrize(
     ("other", "raised", "running"),
     [

@@ -62,6 +62,14 @@ def test_drain_does_not_wait_for_a_member_that_left_before_it():
     assert claimant.claim.stopping == 0b1111
 
 
+def test_drain_waits_again_if_one_of_two_new_members_disappears():
+    claimant, _ = running(SHARDS)
+    claimant.step([peer(SHARDS), peer(SHARDS, b"brief")], DRAINING, 5.0)
+    for now in (5.5, 10.0):
+        claimant.step([peer(SHARDS)], DRAINING, now)
+    assert claimant.claim.running == 0b1111
+
+
 def test_drain_gives_up_its_place_if_the_replacement_disappears():
     claimant, _ = running(SHARDS)
     earlier = peer(SHARDS, b"earlier", is_candidate=False, drain=3)
@@ -79,6 +87,22 @@ def test_drain_with_max_moves_publishes_its_place_before_it_moves(max_moves, at_
     assert (claimant.claim.drain, claimant.claim.stopping) == (1, at_once)
     claimant.step([peer(SHARDS)], local, 6.0)
     assert claimant.claim.stopping == later
+
+
+def test_drain_with_max_moves_also_waits_for_its_replacement():
+    claimant, _ = running(SHARDS)
+    for now in (5.0, 10.0):
+        claimant.step([], DRAINING._replace(max_moves=1), now)
+    assert claimant.claim.running == 0b1111
+
+
+def test_drain_moves_before_one_that_queued_later():
+    claimant, _ = holding(SHARDS, [peer(SHARDS, running=0b0011)])
+    local = DRAINING._replace(drain_at=5.0, max_moves=1)
+    claimant.step([peer(SHARDS, running=0b0011)], local, 5.0)
+    later = peer(SHARDS, is_candidate=False, running=0b0011, drain=claimant.claim.drain + 1)
+    claimant.step([later], local, 6.0)
+    assert claimant.claim.stopping == 0b1000
 
 
 @pytest.mark.parametrize(
@@ -158,3 +182,12 @@ def test_drain_does_not_wait_for_the_replacement_of_a_broken_peer():
     for now in (5.0, 6.0):
         claimant.step([peer(SHARDS, b"replacement")], DRAINING, now)
     assert claimant.claim.stopping == 0b1111
+
+
+def test_drain_waits_for_the_replacement_of_a_failed_peer_that_ran_shards():
+    failed = peer(SHARDS, penalty=1, running=0b0011)
+    claimant, _ = holding(SHARDS, [failed])
+    claimant.step([failed], DRAINING, 4.0)
+    for now in (5.0, 10.0):
+        claimant.step([peer(SHARDS, b"replacement")], DRAINING, now)
+    assert claimant.claim.running == 0b1100

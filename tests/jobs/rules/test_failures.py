@@ -51,6 +51,24 @@ def test_penalties_start_again_after_ten_quiet_minutes(quiet, length):
     assert fail(failures, 1 + quiet) == length
 
 
+def test_ten_quiet_minutes_also_end_a_series_of_penalties():
+    failures, lengths = Failures(), []
+    for now in (0, 100, 200, 1000):
+        failures.step([], now)
+        lengths.append(fail(failures, now))
+    assert lengths == [1, 4, 16, 1]
+
+
+def test_shards_that_have_raised_are_remembered_until_the_penalty_ends():
+    failures = Failures()
+    for shard in (0, 2):
+        failures.delay(shard, 0)
+        fail(failures, 0)
+    assert failures.raised == 0b101
+    failures.step([], failures.deadline)
+    assert (failures.penalty, failures.raised) == (0, 0)
+
+
 @pytest.mark.parametrize(("highest", "penalty"), [(0, 1), (3, 4), (MAX_PENALTY, MAX_PENALTY)])
 def test_node_ranks_behind_the_candidates_that_failed_earlier(highest, penalty):
     failures = Failures()

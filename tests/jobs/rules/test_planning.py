@@ -72,6 +72,11 @@ def test_only_the_first_of_several_changes_of_weight_postpones_the_moves():
         assert claimant.claim.stopping == stopping
 
 
+def test_weight_of_a_share_overrides_that_of_the_job():
+    claimant, _ = holding(SHARDS, [peer(SHARDS)], CANDIDATE._replace(weight=3))
+    assert (claimant.claim.weight, claimant.claim.running.bit_count()) == (3, 3)
+
+
 def test_node_without_a_surplus_needs_no_further_step():
     claimant, local = running(SINGLE)
     claimant.step([peer(SINGLE)], local, 5.0)
@@ -102,7 +107,25 @@ def test_ties_stay_beside_a_failed_member_and_those_of_shards_beside_release_0_3
     assert claimant.claim.stopping == yields
 
 
-@pytest.mark.parametrize(("loaded", "moved"), [(0b1111, 0b0011), (0b0111, 0b1010)])
+def test_tie_moves_only_after_the_surplus_of_other_members():
+    claimant, local = holding(SHARDS, [peer(SHARDS, b"a", running=0b0111)])
+    yielding, idle = local._replace(may_yield=True), [peer(SHARDS, name) for name in (b"b", b"c", b"d")]
+    for now in (5.0, 6.0):
+        claimant.step([peer(SHARDS, b"a", running=0b0111), *idle], yielding, now)
+    assert claimant.claim.running == 0b1000
+    claimant.step([peer(SHARDS, b"a", running=0b0001), *idle], yielding, 7.0)
+    assert claimant.claim.stopping == 0b1000
+
+
+def test_no_other_shard_moves_in_place_of_one_that_runs_twice():
+    claimant, local = running(SHARDS)
+    loser = peer(SHARDS, running=0b1000, epoch=claimant.claim.epoch - 1)
+    for now in (5.0, 6.0):
+        claimant.step([loser], local, now)
+    assert claimant.claim.stopping == 0b0100
+
+
+@pytest.mark.parametrize(("loaded", "moved"), [(0b1111, 0b0011), (0b0111, 0b1010), (0b1011, 0b0110)])
 def test_shards_that_still_load_move_first_and_then_the_newest(loaded, moved):
     claimant, local = holding(SHARDS, [peer(SHARDS, running=0b0011)])
     for now in (2.0, 2.0, 5.0, 6.0):
@@ -135,6 +158,14 @@ def test_suspicion_puts_only_an_idle_node_on_probation(job, is_new):
     claimant, local = holding(job, [peer(job, running=1)])
     claimant.step([peer(job, running=1, hold=4)], local._replace(node=NodeConditions(incarnation=1)), 5.0)
     assert claimant.claim.is_new == is_new
+
+
+def test_suspicion_restarts_a_probation_even_if_the_node_runs_shards():
+    strict = peer(SINGLE, is_candidate=False, hold=4)
+    claimant, local = holding(SINGLE, [strict])
+    assert (claimant.claim.running, claimant.probation.deadline) == (1, 5.0)
+    claimant.step([strict], local._replace(node=NodeConditions(incarnation=1)), 3.0)
+    assert claimant.probation.deadline == 7.0
 
 
 @pytest.mark.parametrize(("job", "hold"), [(SINGLE, 0), (SHARDS, 1)])

@@ -86,3 +86,11 @@ def test_hold_is_forgotten_after_ten_quiet_minutes():
     visit(probation, 0.0, 1.0)
     assert (step(probation, 600.9).hold, probation.deadline) == (1, 601.0)
     assert (step(probation, 601.0).hold, probation.deadline) == (0, inf)
+
+
+def test_probation_ends_early_when_the_own_hold_is_forgotten():
+    probation = Probation()
+    visit(probation, 0.0, 1.0)
+    probation.restart()
+    assert (step(probation, 600.5).is_new, probation.deadline) == (True, 601.0)
+    assert not step(probation, 601.0).is_new

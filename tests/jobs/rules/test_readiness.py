@@ -26,6 +26,10 @@ def test_node_is_not_ready_while_a_peer_runs_its_share():
     assert not is_ready(SHARDS, [peer(SHARDS, running=0b1111)])
 
 
+def test_replacement_is_not_ready_while_a_draining_node_runs_its_share():
+    assert not is_ready(SHARDS, [peer(SHARDS, is_candidate=False, drain=1, running=0b1111)])
+
+
 @pytest.mark.parametrize(("found_by", "ready_at"), [(0.0, 1.0), (3.0, 3.0)])
 def test_node_is_not_ready_before_it_can_know_the_other_callers(found_by, ready_at):
     claimant = Claimant(SHARDS, b"own", 1.0, 1, 0.0)

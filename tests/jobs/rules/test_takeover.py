@@ -44,6 +44,13 @@ def test_arrivals_alone_cause_no_delay():
     assert delay.ends_at(members=5, silent=4, now=0.0) == -inf
 
 
+def test_arrivals_do_not_offset_later_losses():
+    delay = TakeoverDelay(1.0)
+    delay.members_changed(lost=1, arrived=3, now=0.0)
+    delay.members_changed(lost=2, arrived=0, now=1.0)
+    assert delay.ends_at(members=1, silent=0, now=1.0) == 1.0 + DELAY
+
+
 def test_losses_far_apart_do_not_add_up():
     delay = TakeoverDelay(1.0)
     for members in (3, 2, 1):
