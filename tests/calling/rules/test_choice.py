@@ -1,6 +1,7 @@
 """Properties of the choice of a member."""
 
 from collections import Counter
+from itertools import combinations
 from random import Random
 
 import pytest
@@ -84,6 +85,54 @@ def test_choice_is_from_the_most_trusted_suitable_members(states, key, seed):
         assert chosen.name == owner(best, key)
 
 
+def states_that_get_calls(states, *, has_keys):
+    """Return the states of the members that get any of 20 calls, while no member publishes a load."""
+    random = Random(1)
+    members = group_in(states, random)
+    for member in members:
+        member.load.report(0, own_calls=0)
+    tried = [member for member in members if state_of(member) == "tried"]
+    called = set()
+    for number in range(1, 21):
+        key = b"%d" % number if has_keys else None
+        if member := choose(members, Need(is_wanted, key, tried), 0, NOW, random):
+            member.last_call = number
+            called.add(state_of(member))
+    return called
+
+
+@pytest.mark.parametrize("has_keys", [False, True])
+@pytest.mark.parametrize("state", ["busy", "draining", "rejected", "odd"])
+def test_unsuitable_member_gets_no_call_even_if_it_is_alone(state, has_keys):
+    assert states_that_get_calls([state], has_keys=has_keys) == set()
+
+
+@pytest.mark.parametrize("has_keys", [False, True])
+@pytest.mark.parametrize(("better", "worse"), list(combinations(["sound", "down", "suspected", "tried"], 2)))
+def test_doubtful_member_gets_calls_only_without_a_better_one(better, worse, has_keys):
+    assert states_that_get_calls([better, worse], has_keys=has_keys) == {better}
+    assert states_that_get_calls([worse], has_keys=has_keys) == {worse}
+
+
+def test_call_with_a_key_goes_to_its_owner():
+    random = Random(1)
+    members = members_of("abc", random)
+    for key in (b"%d" % number for number in range(20)):
+        assert choose(members, Need(key=key), 0, NOW, random).name == owner(["a", "b", "c"], key)
+
+
+def test_errors_move_only_the_calls_without_a_key():
+    assert states_that_get_calls(["sound", "erring"], has_keys=False) == {"sound"}
+    assert states_that_get_calls(["sound", "erring"], has_keys=True) == {"sound", "erring"}
+
+
+def test_retry_goes_to_the_member_that_was_tried_least():
+    random = Random(1)
+    first, second = members = members_of("ab", random)
+    assert choose(members, Need(tried=[first, second, first]), 0, NOW, random) is second
+    assert choose(members, Need(tried=[second, first, second]), 0, NOW, random) is first
+
+
 def test_member_is_compared_only_with_those_that_could_have_had_the_call():
     members = group_in(["sound", "sound", *DOUBTS], Random(1))
     by_health = {member.health: member for member in members}
@@ -133,6 +182,49 @@ def test_new_clients_do_not_rush_to_one_member(loads):
     assert max(first_choices.values()) < 260
 
 
+def calls_by_member(loads, count):
+    """Return how many sequential calls each member gets. `loads` has the load that each publishes."""
+    random = Random(1)
+    members = members_of(loads, random)
+    for member in members:
+        member.set_capabilities({"load": loads[member.name]})
+    return Counter(call(members, NOW, random).name for _ in range(count))
+
+
+def test_member_with_the_lower_published_load_gets_the_calls():
+    assert calls_by_member({"a": 3, "b": 2}, 10) == {"b": 10}
+
+
+def test_members_take_turns_if_their_loads_differ_by_less_than_one_call():
+    assert calls_by_member({"a": 2.0, "b": 2.5, "c": 2.9, "d": 2.0}, 400) == dict.fromkeys("abcd", 100)
+
+
+def test_call_goes_to_the_less_loaded_of_two_random_members():
+    calls = calls_by_member({"a": 0, "b": 5, "c": 10}, 300)
+    assert calls.keys() == {"a", "b"}
+    assert calls["a"] > calls["b"]
+
+
+@pytest.mark.parametrize("load", [0, 2])
+def test_open_calls_count_before_the_time_of_the_last_call(load):
+    random = Random(1)
+    occupied, idle = members = members_of("ab", random)
+    for member in members:
+        member.set_capabilities({"load": load})
+    occupied.open_call("stream", 1, NOW)
+    idle.last_call = 2
+    assert choose(members, Need(), 1, NOW, random) is idle
+
+
+@pytest.mark.parametrize(("state", "is_avoided"), [("down", True), ("erring", False)])
+def test_probe_renews_the_pause_only_of_a_member_that_is_down(state, is_avoided):
+    (member,) = group_in([state], Random(1))
+    later = NOW + member.health.pause
+    assert not member.health.is_avoided(later, calls_elsewhere=100)
+    member.open_call("probe", 1, later)
+    assert member.health.is_avoided(later, calls_elsewhere=100) == is_avoided
+
+
 def test_sound_group_needs_where_only_for_the_shortlist():
     random, asked = Random(1), []
     members = members_of(map(str, range(3000)), random)
@@ -160,6 +252,19 @@ def test_port_may_be_text():
     assert port_of({"port": 8000}) == port_of({"port": "8000"}) == 8000
 
 
+@pytest.mark.parametrize("port", [0, 65536, "65536", "http", "²", True, 80.0, None])
+def test_invalid_port_is_ignored(port):
+    assert port_of({"port": port}) is None
+
+
+def test_text_that_is_too_long_to_convert_is_no_port():
+    assert port_of({"port": "9" * 5000}) is None
+
+
+def test_capabilities_that_are_no_mapping_have_no_port():
+    assert port_of(8000) is None
+
+
 def test_absence_is_explained_with_a_count_for_each_cause():
     members = group_in(["busy", "rejected", "odd", "draining"], Random(1))
     text = explain_absence("g", 6, members, is_wanted)
@@ -174,3 +279,26 @@ def test_absence_is_explained_with_a_count_for_each_cause():
     ):
         assert part in text
     assert "0 members" in explain_absence("g", 0, [], None)
+
+
+def test_empty_group_is_explained_with_advice_on_its_name():
+    assert "check the group's name" in explain_absence("g", 0, [], None)
+
+
+@pytest.mark.parametrize(
+    ("state", "cause"),
+    [
+        ("rejected", "rejected by 'where' (compare it with their capabilities)"),
+        ("sound", "without an open connection (see the warnings in the log)"),
+    ],
+)
+def test_explanation_names_only_the_cause_that_applies(state, cause):
+    text = explain_absence("g", 1, group_in([state], Random(1)), is_wanted)
+    assert text == f"no suitable member in group 'g': it has 1 member: 1 {cause}"
+
+
+def test_busy_member_that_drains_counts_only_as_stopping():
+    (member,) = group_in(["draining"], Random(1))
+    member.is_suspected = member.is_busy = True
+    text = explain_absence("g", 1, [member], None)
+    assert text.endswith("1 member: 1 stopping, and only finishing its conversations (start another)")

@@ -13,10 +13,13 @@ from gossipgroups.calling.health import (
     CANCELLED,
     MAX_PAUSE,
     MAX_STRETCH,
+    MIN_STRIKES,
     WARNING_INTERVAL,
     Attempt,
+    Circumstances,
     Failure,
     Health,
+    Record,
     describe_error,
     failure_of_status,
 )
@@ -151,6 +154,27 @@ def test_cancellations_move_no_key_if_no_other_member_answers_meanwhile():
     assert not after([CANCELLED] * 50, [b"%d" % user for user in range(50)], other_answers=False).is_down
 
 
+def test_cancellations_move_no_key_if_the_member_answers_other_calls_meanwhile():
+    health, other = Health(), Health()
+    for now in range(50):
+        for answering in (health, other):
+            answering.record_success(Attempt(now + 0.1), now + 0.1)
+        health.record_failure(CANCELLED, Attempt(now, b"%d" % now), now + 0.5, [other])
+    assert not health.is_down
+
+
+def test_keys_that_were_cancelled_before_a_success_can_show_another_hang():
+    keys = [b"%d" % user for user in range(5)]
+    health, other = after([CANCELLED] * 5, keys), Health()
+    for now in range(10, 40):
+        health.record_success(Attempt(now), now)
+    for now, key in enumerate(keys, start=50):
+        assert not health.is_down
+        other.record_success(Attempt(now + 0.1), now + 0.1)
+        health.record_failure(CANCELLED, Attempt(now, key), now + 0.5, [other])
+    assert health.is_down
+
+
 @pytest.mark.parametrize("size", [2, 4])
 @pytest.mark.parametrize("interval", [0.5, 20])
 def test_only_key_leaves_its_owner_if_the_others_recover_unnoticed(size, interval):
@@ -183,10 +207,25 @@ def test_answer_from_behind_a_failed_call_returns_no_keys(started, is_down):
     assert health.is_down == is_down
 
 
+def test_answer_from_behind_a_failed_call_ends_the_pause_of_a_member_that_is_not_down():
+    health = after([ERROR] * 3)
+    health.record_success(Attempt(2.2), 3.0)
+    assert health.pause == 0
+
+
 def test_calls_that_fail_together_count_once():
     health = Health()
     assert not any(health.record_failure(OUTAGE, Attempt(0.0), 0.5, [Health()]) for _ in range(10))
     assert health.pause == 1
+
+
+@pytest.mark.parametrize(
+    ("started", "failed"), [(0.6, 0.7), (0.0, 0.75)], ids=["began later", "failed later"]
+)
+def test_call_that_began_or_failed_later_is_another_event(started, failed):
+    health = after([OUTAGE])  # that call lasted from 0.0 to 0.5
+    health.record_failure(OUTAGE, Attempt(started), failed, [Health()])
+    assert health.pause == 4
 
 
 def test_reply_that_breaks_after_its_first_data_renews_the_pause():
@@ -212,6 +251,101 @@ def test_successes_offset_only_the_failure_of_an_older_call(started, pause):
     assert health.pause == pause
 
 
+def with_history(outcomes):
+    """Return the health of a member after one call per second. `None` stands for a success."""
+    health = Health()
+    for now, failure in enumerate(outcomes):
+        if failure is None:
+            health.record_success(Attempt(now), now)
+        else:
+            health.record_failure(failure, Attempt(now), now, [Health()])
+    return health
+
+
+def test_successes_offset_at_most_one_strike():
+    health = with_history([None] * 100)
+    for now in (200.0, 201.0):
+        health.record_failure(OUTAGE, Attempt(0.0), now, [Health()])
+    assert health.pause == 1
+
+
+def strikes_beside(*others):
+    """Return what a member's first failure is worth beside the records of other members."""
+    alone = Circumstances(has_answered_since=False, have_others_answered_since=True, may_be_shared=False)
+    return Record().add_failure(1.0, others, alone)
+
+
+def test_failure_counts_only_as_far_as_the_others_do_better():
+    assert strikes_beside(with_history([None] * 40).failures) == 1
+    assert 0 < strikes_beside(with_history([ERROR, None] * 20).failures) < MIN_STRIKES
+
+
+def test_small_sample_of_the_others_is_weaker_evidence():
+    assert strikes_beside(Record(successes=4, failures=1)) < strikes_beside(Record(successes=16, failures=4))
+
+
+def test_long_outage_raises_the_usual_rate_no_more_than_three_failures():
+    def strikes_after_outage(length):
+        return strikes_beside(with_history([OUTAGE] * length + [None] * 10).failures)
+
+    assert strikes_after_outage(100) == strikes_after_outage(3) < strikes_after_outage(2)
+
+
+@pytest.mark.parametrize(
+    ("streak", "strikes", "is_faulty"), [(3, 0.0, True), (1, 2.5, True), (2, 2.0, False), (0, 3.0, False)]
+)
+def test_second_faulty_member_does_not_make_a_failure_look_normal(streak, strikes, is_faulty):
+    sound, doubtful = Record(successes=20), Record(strikes, streak, successes=10, failures=5)
+    assert (strikes_beside(sound, doubtful) == strikes_beside(sound)) == is_faulty
+
+
+def test_outages_count_although_the_application_often_returns_errors():
+    health, other = Health(), with_history([ERROR, None] * 20)
+    warnings = [health.record_failure(OUTAGE, Attempt(now), now, [other]) for now in (50, 51, 52)]
+    assert (warnings, health.pause, health.is_down) == ([False, False, True], 16, True)
+    assert not health.record_success(Attempt(70), 70), "one success is no recovery"
+    health.record_failure(ERROR, Attempt(71), 71, [other])
+    assert health.pause == 0, "a usual error must not renew the pause of the outages"
+
+
+def test_errors_and_outages_add_up_to_a_warning_that_outlasts_a_few_successes():
+    health = after([ERROR] * 2)
+    assert health.record_failure(OUTAGE, Attempt(3.0), 3.0, [Health()])
+    for now in range(4, 10):
+        assert not health.record_success(Attempt(now), now)
+
+
+def test_pause_ends_when_the_others_begin_to_fail_too():
+    health, other = after([OUTAGE] * 3), Health()
+    other.record_failure(OUTAGE, Attempt(3.0), 3.0, [health])
+    health.record_failure(OUTAGE, Attempt(4.0), 4.0, [other])
+    assert health.pause == 0
+
+
+@pytest.mark.parametrize(
+    ("times", "pause"), [([1.0, 4.9], 0), ([100.0], 0), ([1.0, 5.1], 1)], ids=["soon", "once", "twice"]
+)
+def test_fault_is_shared_for_five_seconds_or_until_the_second_failure(times, pause):
+    health, other = Health(), with_history([OUTAGE])
+    for now in times:
+        health.record_failure(OUTAGE, Attempt(now), now, [other])
+    assert health.pause == pause
+
+
+def test_sole_member_is_never_paused():
+    health = Health()
+    for now in range(5):
+        health.record_failure(OUTAGE, Attempt(now), now, [])
+    assert health.pause == 0
+
+
+def test_attempt_has_answered_only_after_a_success():
+    health, attempt = Health(), Attempt(0.0)
+    assert not attempt.has_answered
+    health.record_success(attempt, 1.0)
+    assert attempt.has_answered
+
+
 @pytest.mark.parametrize(
     ("status", "is_outage"),
     [(200, None), (404, None), ("500", None), (429, False), (500, False), (503, True)],
@@ -224,3 +358,11 @@ def test_error_is_described_in_one_short_line():
     assert describe_error(OSError("no\n\troute.")) == "OSError: no route"
     assert describe_error(TimeoutError()) == "TimeoutError"
     assert len(describe_error(ValueError("x" * 10_000))) < 400
+
+
+def test_error_whose_message_raises_is_described_by_its_class():
+    class UnprintableError(Exception):
+        def __str__(self):
+            raise AttributeError("message")
+
+    assert describe_error(UnprintableError()) == "UnprintableError"
