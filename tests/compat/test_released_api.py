@@ -34,7 +34,6 @@ PACKAGES = (
 )
 """Packages whose entire `__all__` is public."""
 NAMES = (
-    "gossipgroups.protocol.node.Node",
     "gossipgroups.single_jobs.run_in_one",
     "gossipgroups.testing.rpc.call",
     "gossipgroups.testing.rpc.call_blocking",
@@ -57,6 +56,9 @@ NAMES = (
     "sims.sweep.sweep_on",
 )
 """Further public names."""
+NODE = "gossipgroups.protocol.node.Node"
+RELEASES_THAT_FREEZE_NODE = COMMITS[: COMMITS.index("9a24505c") + 1]
+"""Simulation scripts may use the members that `Node` had up to 0.10.0. Later members are internal."""
 INTERNAL = {
     "gossipgroups.BackgroundJob": ("__init__",),
     "gossipgroups.BlockingCoordinator": ("__init__", "polled_callbacks"),
@@ -89,8 +91,11 @@ def existing(source, paths):
         yield path
 
 
-def find_breakages(old: griffe.ModulesCollection, new: griffe.ModulesCollection) -> list[str]:
+def find_breakages(
+    old: griffe.ModulesCollection, new: griffe.ModulesCollection, *, freezes_node: bool = True
+) -> list[str]:
     """Return one line for each breaking change to the public names of `old`."""
+    names = (NODE, *NAMES) if freezes_node else NAMES
     for owner in existing(old, INTERNAL):
         for method in old[owner].all_members.keys() & INTERNAL[owner]:
             old[owner].all_members[method].final_target.public = False
@@ -99,7 +104,7 @@ def find_breakages(old: griffe.ModulesCollection, new: griffe.ModulesCollection)
     exported = [
         f"{package}.{name}" for package in existing(old, PACKAGES) for name in old[package].exports or ()
     ]
-    for path in (*exported, *existing(old, NAMES)):
+    for path in (*exported, *existing(old, names)):
         before.members[path] = griffe.Alias(path, old[path], parent=before)
         before.members[path].public = True
         with suppress(KeyError):  # then griffe reports it as removed
@@ -142,11 +147,13 @@ def released() -> Path:
 @pytest.mark.parametrize("commit", COMMITS)
 def test_released_api_has_no_breaking_changes(commit):
     source = Release.from_git(commit).folder
-    assert find_breakages(load(source), load(ROOT)) == []
+    freezes_node = commit in RELEASES_THAT_FREEZE_NODE
+    assert find_breakages(load(source), load(ROOT), freezes_node=freezes_node) == []
 
 
 def test_all_listed_public_names_exist():
-    assert tuple(existing(load(ROOT), PACKAGES + NAMES)) == PACKAGES + NAMES
+    listed = (*PACKAGES, *NAMES, NODE)
+    assert tuple(existing(load(ROOT), listed)) == listed
 
 
 def edited(source: Path, copy: Path, *edits: tuple[str, str, str]) -> Path:
@@ -174,6 +181,11 @@ def test_only_removal_of_public_base_classes_is_reported(released: Path, tmp_pat
         "- `gossipgroups.InvalidValue`: *Base class was removed*: `ValueError`",
         "- `gossipgroups.KeyInUse`: *Base class was removed*: `gossipgroups.GossipError`",
     ]
+
+
+def test_later_release_freezes_no_member_of_node(released, tmp_path):
+    changed = edited(released, tmp_path / "changed", ("protocol/node.py", "def tick(", "def advance("))
+    assert find_breakages(load(released), load(changed), freezes_node=False) == []
 
 
 def test_breaking_changes_are_detected(released: Path, tmp_path: Path) -> None:
