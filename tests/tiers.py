@@ -1,4 +1,4 @@
-"""The tiers: which tests run in the README's command, which in CI, and which only in `python -m checks`.
+"""The tiers: which tests run in the README's command, which in CI, and which only in the gate or on demand.
 
 A test gets its tier from its marks, or from its path by the tables below. `pytest --tier=NAME` selects a
 tier, and `python -m tests.tiers LIST` prints a list of paths for `.ci/run`.
@@ -12,7 +12,7 @@ TIERS = {
     "extended": "extended",
     "harness": "harness",
 }
-"""Each tier's expression for `pytest -m`. The README's command runs the first, and CI the first two."""
+"""Each tier's expression for `pytest -m`. The README's command runs one, CI two and the gate three."""
 
 MARKS = {
     "long": "takes over half a CPU-second, so the README's command leaves it out",
@@ -22,8 +22,6 @@ MARKS = {
 
 _BENCHMARKS = ("calling", "cost", "loopback", "partitioner", "peers", "sealing", "soak", "speed")
 MARKS_BY_PREFIX = {
-    "tests/checks/": "long",
-    "tests/checks/test_task_list.py": "harness",
     "tests/compat/": "long",
     "tests/docs/": "long",
     "tests/integration/": "long",
@@ -31,6 +29,7 @@ MARKS_BY_PREFIX = {
     "tests/sims/experiments/": "harness",
     "tests/sims/test_invariants.py": "harness",
     "tests/sims/test_report.py": "harness",
+    "tests/tools/": "long",
     **{f"tests/sims/test_{name}.py": "harness" for name in _BENCHMARKS},
 }
 """The mark of every test whose path starts with the key."""
@@ -51,7 +50,7 @@ CI_LISTS = {
     # The long tests in these paths use only virtual time, so CI runs them at a low priority.
     "simulated": (
         *_RULES,
-        *(f"tests/sims/test_{name}.py" for name in ("endurance", "explore", "fuzz")),
+        *(f"tests/sims/test_{name}.py" for name in ("clones", "endurance", "explore", "fuzz")),
         "tests/integration/test_example_properties.py",
     ),
 }

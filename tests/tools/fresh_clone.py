@@ -1,11 +1,10 @@
-"""Runs CI, or the README's commands, in a fresh clone that has the checkout's uncommitted changes."""
+"""Run CI, or the README's commands, in a fresh clone of HEAD, and hold them to their time limits."""
 
 from __future__ import annotations
 
 import os
 import pwd
 import re
-import shutil
 import subprocess
 import time
 from collections.abc import Iterator
@@ -16,11 +15,11 @@ from typing import Any
 
 import click
 
-from checks.ledger import list_checkout
-
 CI_MINUTES = 40
 README_MINUTES = 5
 USER = "nobody"
+INHERITED_SETTINGS = ("PYTHON", "VIRTUAL_ENV", "TOX_", "GOSSIPGROUPS_", "HYPOTHESIS_")
+"""Prefixes of the variables that lead back to the checkout or its environment, or change the tests."""
 
 
 @click.group(help=__doc__)
@@ -30,7 +29,7 @@ def main() -> None:
 
 @main.command()
 def ci() -> None:
-    """Run .ci/run, and fail if it exceeds its time."""
+    """Run .ci/run."""
     with _clone() as clone:
         _run(".ci/run", CI_MINUTES, cwd=clone, env=_environment())
 
@@ -38,10 +37,12 @@ def ci() -> None:
 @main.command()
 def readme() -> None:
     """Run the README's first two commands as an ordinary user, with the system's Python. Needs root."""
-    commands = re.findall(r"^```sh\n(.*?)\n```", Path("README.md").read_text("utf-8"), re.M | re.S)[:2]
+    if os.geteuid() != 0:
+        raise click.ClickException(f"cannot run the README's commands as the user {USER}; run this as root")
     user = pwd.getpwnam(USER)
-    for command in commands:
+    for position in range(2):
         with _clone() as clone:
+            blocks = re.findall(r"^```sh\n(.*?)\n```", (clone / "README.md").read_text("utf-8"), re.M | re.S)
             home = clone.parent
             subprocess.run(["chown", "-R", f"{user.pw_uid}:{user.pw_gid}", home], check=True)
             # Variables such as XDG_RUNTIME_DIR name folders that belong to root.
@@ -50,7 +51,7 @@ def readme() -> None:
             }
             environment |= {"HOME": str(home), "USER": USER, "LOGNAME": USER, "PATH": "/usr/bin:/bin"}
             identity = {"user": user.pw_uid, "group": user.pw_gid, "extra_groups": []}
-            _run(command, README_MINUTES, cwd=clone, env=environment, **identity)
+            _run(blocks[position], README_MINUTES, cwd=clone, env=environment, **identity)
 
 
 @contextmanager
@@ -59,23 +60,23 @@ def _clone() -> Iterator[Path]:
         Path(folder).chmod(0o755)  # some tests start processes as another user
         clone = Path(folder) / "gossipgroups"
         # With hard links, a change of the clone's owner would also affect the checkout's history.
-        subprocess.run(["git", "clone", "--quiet", "--no-hardlinks", "--no-checkout", ".", clone], check=True)
-        subprocess.run(["git", "reset", "--quiet"], cwd=clone, check=True)
-        for path in list_checkout():
-            (clone / path).parent.mkdir(parents=True, exist_ok=True)
-            shutil.copy(path, clone / path)
+        git = ["git", "-c", "advice.detachedHead=false"]
+        subprocess.run([*git, "clone", "--quiet", "--no-hardlinks", ".", clone], check=True)
         yield clone
 
 
 def _environment() -> dict[str, str]:
-    """Leave out the variables that would lead Python back to the checkout or to its environment."""
-    ours = ("PYTHON", "VIRTUAL_ENV")
-    return {name: value for name, value in os.environ.items() if not name.startswith(ours)}
+    """Return the variables of a new shell. The seed of the hashes stays, because the gate fixes it."""
+    return {
+        name: value
+        for name, value in os.environ.items()
+        if name == "PYTHONHASHSEED" or not name.startswith(INHERITED_SETTINGS)
+    }
 
 
 def _run(command: str, limit: float, **options: Any) -> None:
     began = time.monotonic()
-    with subprocess.Popen(["bash", "-c", command], **options) as process:
+    with subprocess.Popen(["bash", "-e", "-c", command], **options) as process:
         try:
             process.wait()
         except KeyboardInterrupt:
@@ -93,4 +94,4 @@ def _run(command: str, limit: float, **options: Any) -> None:
 
 
 if __name__ == "__main__":
-    main(prog_name="python -m checks.fresh_clone")
+    main(prog_name="python -m tests.tools.fresh_clone")

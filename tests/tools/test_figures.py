@@ -1,0 +1,63 @@
+"""The manual's tables are replaced by those that their commands print."""
+
+import shutil
+
+import click
+import pytest
+from click.testing import CliRunner
+
+from sims.calling import cost, faults
+from sims.experiments import NAMES, load
+from tests.tools import figures
+from tests.tools.conftest import ROOT
+from tests.tools.figures import APPENDIX, MARKED_TABLE, MEASUREMENTS, filled, published_arguments
+
+OLD = "| a | b |\n| --- | --- |\n| 1 | 2 |\n"
+NEW = "| a | b |\n| :-- | --: |\n| 3 | 4 |\n| 5 | 6 |\n"
+PAGE = f"{OLD}\n<!-- output of other -->\n\n{OLD}\n<!-- output of bench -->\n\n{{}}\nText.\n"
+
+
+def test_only_the_table_with_the_marker_is_replaced():
+    output = f"| other |\n| --- |\n\n**Title**\n\n{NEW}\nA note.\n"
+    assert filled(PAGE.format(OLD), "bench", output) == PAGE.format(NEW)
+
+
+def test_output_without_the_table_is_an_error():
+    with pytest.raises(click.ClickException, match="cannot find a table"):
+        filled(PAGE.format(OLD), "bench", "| a |\n| --- |\n")
+
+
+def test_each_marker_has_a_table_and_a_measurement():
+    tables = [cost.table({}, 1, 1), faults.table({}, "2.6", 1, 1)]
+    names = []
+    for path in (ROOT / "docs").rglob("*.md"):
+        page = path.read_text("utf-8")
+        marked = [match["name"] for match in MARKED_TABLE.finditer(page)]
+        assert len(marked) == page.count("<!-- output of "), f"{path.name}: a marker has no table after it"
+        names += marked
+        filled(page, "calling", "\n".join(table.markdown() for table in tables))
+    assert set(names) == MEASUREMENTS.keys()
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_published_command_is_valid(name):
+    module, *arguments = published_arguments(name, (ROOT / APPENDIX).read_text("utf-8"))
+    assert module == f"sims.experiments.{name}"
+    load(name).command().make_context(name, [*arguments, "--out", "results"])
+
+
+@pytest.mark.harness
+def test_experiment_rewrites_only_its_own_section(tmp_path, monkeypatch):
+    shutil.copytree(ROOT / "docs", tmp_path / "docs")
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PYTHONPATH", str(ROOT))
+    command = "python -m sims.experiments.floods"
+    old = APPENDIX.read_text("utf-8").replace(f"{command} --runs 3", f"{command} --quick")
+    APPENDIX.write_text(old, "utf-8")
+    assert CliRunner().invoke(figures.main, ["floods"], catch_exceptions=False).exit_code == 0
+    new = APPENDIX.read_text("utf-8")
+    before, _, rest = old.partition("<!-- tables: floods -->")
+    assert new != old
+    assert new.startswith(before)
+    assert new.endswith(rest.partition("<!-- end -->")[2])
+    assert published_arguments("floods", new) == published_arguments("floods", old)
