@@ -12,9 +12,13 @@ from gossipgroups.protocol.grace import GRACE_PERIODS, encode_grace
 from gossipgroups.protocol.groups.rules import Join
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.connections import Connection, TcpEvent
+from gossipgroups.protocol.wire.codec import pack_payload, unpack_payload
+from gossipgroups.protocol.wire.messages import REFUSED, SLOW_COPY, Busy, BusyReport
 from sims.engine import Simulation, address_of
 from sims.measures.cluster import NOTHING, make_whole, start_nodes
 from tests.protocol.swim.test_connections import Events, node
+from tests.support.nodes import an_id
+from tests.support.rig import Rig
 
 pytestmark = pytest.mark.usefixtures("untraced_test")
 
@@ -142,6 +146,39 @@ def test_forged_suspect_is_never_connected_to():
         simulation.advance(0.1)
         assert forged.listener not in [attempt.listener for attempt in first.node.connections]
     assert forged.node_id not in first.node.state.live
+
+
+def rig_with_a_suspect():
+    """Return a detector, a suspect with a grace period, and a report that the suspect is busy."""
+    rig, suspect = Rig(4), replace(node(80, port=1, host=80), status=Status.SUSPECT)
+    rig.learn(suspect, 0.0)
+    return rig, suspect, BusyReport(suspect.node_id, 0, SLOW_COPY + 1)
+
+
+def gossiped_reports(rig):
+    sections = unpack_payload(pack_payload(rig.rumours.take(1300, 1, lambda register: 0)))
+    return [report for section in sections if isinstance(section, Busy) for report in section.reports]
+
+
+def test_ack_of_a_busy_suspect_does_not_replace_the_rumour_that_it_is_busy():
+    rig, suspect, report = rig_with_a_suspect()
+    rig.detector.busy.on_report(report, 0.0)
+    rig.detector.busy.report_slow(suspect.node_id, 0.0)
+    assert rig.detector.suspicions[suspect.node_id].is_slow
+    assert gossiped_reports(rig) == [report]
+
+
+@pytest.mark.parametrize("objection", ["closed port", "end of the grace"])
+def test_busy_report_is_ignored_if_the_suspect_cannot_be_busy(objection):
+    rig, suspect, report = rig_with_a_suspect()
+    now = 0.0
+    if objection == "closed port":
+        rig.detector.suspicions.confirm(suspect.node_id, an_id(2), REFUSED, now)
+    else:
+        now = suspect.grace
+    rig.detector.busy.on_report(report, now)
+    assert not rig.state.live.busy
+    assert gossiped_reports(rig) == []
 
 
 def test_proxied_connection_is_no_evidence():

@@ -5,9 +5,14 @@ from __future__ import annotations
 import pytest
 
 from gossipgroups.protocol.ids import Address
+from gossipgroups.protocol.registers import NodeRegister
+from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.closed_port_hosts import BURST, REPORT_LIFETIME, ClosedPortHosts
+from gossipgroups.protocol.wire.messages import REFUSED, SILENT
 from sims.engine import Simulation
 from sims.engine.process import Process
+from tests.support.nodes import a_node, an_address, an_id
+from tests.support.rig import CONFIG, ME, TARGET, TIMEOUT, Rig
 
 MANY = 40
 
@@ -33,6 +38,56 @@ def test_host_is_assumed_to_rate_limit_after_a_burst_of_icmp_errors() -> None:
     assert hosts.may_withhold("10.0.0.1", 0.0)
     assert not hosts.may_withhold("10.0.0.2", 0.0)
     assert not hosts.may_withhold("10.0.0.1", REPORT_LIFETIME)
+
+
+def report_closed_ports(rig, count):
+    """Report closed ports on the target's host, at which no node is known."""
+    for port in range(count):
+        rig.detector.on_refused(Address(an_address(TARGET).host, port), 0.0)
+
+
+@pytest.mark.parametrize(("reports", "probed"), [(BURST - 1, BURST + 1), (BURST, 12)])
+def test_all_nodes_of_a_rate_limiting_host_are_probed(reports, probed):
+    rig = Rig(1)
+    for number in range(1, 13):
+        address = Address(an_address(TARGET).host, 7000 + number)
+        rig.learn(NodeRegister(an_id(number), 0, Status.ALIVE, address, f"n{number}"), 0.0)
+    report_closed_ports(rig, reports)
+    assert rig.prober.unresponsive == {an_id(number) for number in range(1, probed + 1)}
+
+
+@pytest.mark.parametrize(("reports", "status"), [(BURST - 1, Status.ALIVE), (BURST, Status.SUSPECT)])
+def test_silent_node_of_a_rate_limiting_host_is_suspected_without_waiting_for_relays(reports, status):
+    rig = Rig(8)
+    report_closed_ports(rig, reports)
+    rig.detector.tick(TIMEOUT)
+    assert rig.status() is status
+
+
+@pytest.mark.parametrize(("is_busy", "evidence"), [(False, REFUSED), (True, SILENT)])
+def test_silence_on_a_rate_limiting_host_counts_as_a_closed_port_unless_the_node_is_busy(is_busy, evidence):
+    rig = Rig(8)
+    report_closed_ports(rig, BURST)
+    rig.detector.tick(TIMEOUT)
+    accusers = rig.detector.suspicions[an_id(TARGET)].accusers
+    due = TIMEOUT + CONFIG.silent_timeout - CONFIG.refused_timeout
+    rig.detector.tick(due - 0.01)
+    assert accusers == {an_id(ME): SILENT}
+    assert rig.detector.deadline == due
+    if is_busy:
+        rig.state.live.busy |= {an_id(TARGET)}
+    rig.detector.tick(due)
+    assert accusers == {an_id(ME): evidence}
+
+
+@pytest.mark.parametrize(("reports", "is_lost"), [(BURST - 1, True), (BURST, False)])
+def test_silent_death_on_a_rate_limiting_host_is_no_loss(reports, is_lost):
+    rig = Rig(8)
+    report_closed_ports(rig, reports)
+    rig.detector.verify_death(a_node(TARGET, 0, Status.DEAD), 0.0)
+    rig.detector.tick(TIMEOUT)
+    assert rig.status() is Status.DEAD
+    assert (an_id(TARGET) in rig.state.live.lost) is is_lost
 
 
 @pytest.mark.long

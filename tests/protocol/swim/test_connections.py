@@ -24,12 +24,13 @@ from gossipgroups.protocol.swim.connections import (
     TcpEvent,
 )
 from gossipgroups.protocol.swim.live import LiveSet
+from gossipgroups.protocol.swim.parts import Part
 from gossipgroups.protocol.swim.probe import Purpose
-from gossipgroups.protocol.wire.messages import Ack, Ping, PingReq
+from gossipgroups.protocol.wire.messages import REFUSED, SILENT, Accusation, Ack, Ping, PingReq
 from gossipgroups.testing.connections import SimulatedConnections
 from sims.engine import Process, Simulation, Watcher, address_of
 from tests.support.nodes import an_id
-from tests.support.rig import TARGET, Rig
+from tests.support.rig import PERIOD, TARGET, TIMEOUT, Rig
 
 COUNT = 3
 DETECTION_TIME = 0.05
@@ -123,6 +124,145 @@ def test_closed_port_after_a_refused_reconnect_is_a_death_at_once():
     assert rig.state.replica.nodes[peer.node_id].status is Status.ALIVE
     detector.on_refused(peer.address, 0.0)
     assert rig.gossiped[-1] == peer.become(Status.DEAD)
+
+
+def rig_with_a_connection():
+    """Return the detector of node 2, and a peer to whose verified listener it is connecting."""
+    rig, peer = Rig(6, me=2, config=Config.lan()), node(9, 9, host=9)
+    rig.learn(peer, 0.0)
+    rig.detector.connections.node_changed(None, peer)
+    rig.detector.connections.answered(peer.node_id, peer.address, 0.0)
+    return rig, peer
+
+
+def report_closed_port(rig, peer, *accusers):
+    for accuser in accusers:
+        rig.detector.on_accusation(Accusation(peer.node_id, 0, an_id(accuser), REFUSED), 0.0)
+
+
+def report_event(rig, change):
+    (attempt,) = rig.detector.connections.wanted
+    rig.detector.connection_changed(attempt, change, 0.0)
+
+
+@pytest.mark.parametrize(
+    ("change", "status"), [(TcpEvent.OPENED, Status.SUSPECT), (TcpEvent.FAILED, Status.DEAD)]
+)
+def test_new_connection_cancels_the_earlier_closed_port_reports(change, status):
+    rig, peer = rig_with_a_connection()
+    report_closed_port(rig, peer, 3, 4)
+    assert rig.detector.suspicions.deadline(7, 5) == Config.lan().refused_timeout
+    report_event(rig, change)
+    rig.detector.tick(Config.lan().refused_timeout)
+    assert rig.state.replica.nodes[peer.node_id].status is status
+
+
+def test_closed_ports_count_as_silence_after_a_suspect_has_accepted_a_connection():
+    rig, peer = rig_with_a_connection()
+    report_closed_port(rig, peer, 3)
+    report_event(rig, TcpEvent.OPENED)
+    rig.detector.on_refused(peer.address, 0.0)
+    # The same firewall may reject the datagrams to other nodes.
+    rig.detector.on_accusation(Accusation(an_id(TARGET), 0, an_id(4), REFUSED), 0.0)
+    assert rig.detector.suspicions[peer.node_id].accusers == {an_id(3): REFUSED}
+    assert rig.detector.suspicions[an_id(TARGET)].accusers == {an_id(4): SILENT}
+
+
+def test_suspect_that_accepts_connections_is_probed_again_after_a_failed_probe():
+    rig, peer = rig_with_a_connection()
+    rig.detector.omit([Part.CORROBORATION])  # so that only the connection starts a probe
+    report_closed_port(rig, peer, 3)
+    report_event(rig, TcpEvent.OPENED)
+    rig.detector.tick(TIMEOUT)
+    rig.detector.tick(PERIOD)
+    probes = rig.prober.probes_of(peer.node_id)
+    assert [probe.begun for probe in probes if probe.purpose is Purpose.CONFIRM] == [PERIOD]
+
+
+def test_event_of_an_obsolete_attempt_is_ignored():
+    rig, peer = rig_with_a_connection()
+    (obsolete,) = rig.detector.connections.wanted
+    report_event(rig, TcpEvent.FAILED)
+    wanted = rig.detector.connections.wanted
+    rig.detector.connection_changed(obsolete, TcpEvent.ENDED, 0.0)
+    assert rig.detector.connections.wanted == wanted
+    assert rig.prober.probes_of(peer.node_id) == []
+
+
+def test_several_unanswered_probes_after_a_refused_reconnect_are_one_death():
+    rig, peer = rig_with_a_connection()
+    close_and_refuse(rig.detector.connections, rig.detector.connection_changed)
+    rig.detector.probe(peer.node_id, Purpose.ROUND, 0.0)
+    assert len(rig.prober.probes_of(peer.node_id)) == 2
+    rig.gossiped.clear()
+    rig.detector.tick(TIMEOUT)
+    assert rig.gossiped == [peer.become(Status.DEAD)]
+
+
+@pytest.mark.parametrize("is_found_by_a_scan", [False, True])
+def test_only_the_lowest_id_of_a_process_opens_connections(is_found_by_a_scan):
+    lowest, me, peer = node(1, 1), node(2, 1), node(3, 2)
+    assert len(connections_of(lowest, [me, peer]).wanted) == 1
+    connections = connections_of(me, [peer, lowest])
+    if is_found_by_a_scan:
+        connections.node_changed(replace(me, address=address_of(5)), me)  # a move rebuilds the ring
+        connections.tick(1.0)
+    assert connections.wanted == ()
+    connections.check(peer.node_id, 1.0)
+    assert connections.wanted == ()
+
+
+def test_suspect_in_the_own_process_gets_no_busy_check():
+    me, sibling, peer = node(1, 1), node(2, 1), node(3, 2)
+    connections = connections_of(me, [sibling, peer])
+    for suspect in (sibling, peer):
+        connections.check(suspect.node_id, 0.0)
+    assert [attempt.listener for attempt in connections.wanted if attempt.is_check] == [peer.listener]
+
+
+STEPS = {
+    "node_changed": lambda connections, peer: connections.node_changed(None, node(7, 7)),
+    "tick": lambda connections, peer: connections.tick(MAX_BACKOFF),
+    "answered": lambda connections, peer: connections.answered(peer.node_id, peer.address, 0.0),
+    "suspect": lambda connections, peer: connections.suspect(peer.node_id, 0.0),
+    "check": lambda connections, peer: connections.check(peer.node_id, 0.0),
+    "suspicion_ended": lambda connections, peer: connections.suspicion_ended(peer.node_id, 0.0),
+    "changed": lambda connections, peer: connections.changed(connections.wanted[0], TcpEvent.OPENED, 0.0),
+}
+
+
+def broken_connections():
+    """Return connections whose next step fails, and a peer for which every step has work to do."""
+    peer = node(2, 2)
+    connections = connections_of(node(1, 1), [peer])
+    close_and_refuse(connections, connections.changed)
+    connections.check(peer.node_id, 0.0)
+
+    def fail(*arguments):
+        raise ZeroDivisionError
+
+    connections._update_wanted = connections._insert = fail
+    return connections, peer
+
+
+@pytest.mark.parametrize("step", STEPS)
+def test_internal_error_is_reported_once_and_leaves_detection_to_udp(step):
+    connections, peer = broken_connections()
+    errors = []
+    connections.on_error = errors.append
+    assert not STEPS[step](connections, peer)
+    assert len(errors) == 1
+    for later_step in sorted(STEPS.keys() - {"changed"}):
+        STEPS[later_step](connections, peer)
+    assert [type(error) for error in errors] == [ZeroDivisionError]
+    assert connections.wanted == ()
+    assert not connections.shows_gone(peer.node_id)
+
+
+def test_internal_error_propagates_without_a_handler():
+    connections, peer = broken_connections()
+    with pytest.raises(ZeroDivisionError):
+        connections.suspect(peer.node_id, 0.0)
 
 
 def test_pings_to_unverified_listener_back_off():

@@ -183,6 +183,16 @@ def test_peer_at_own_address_is_declared_dead() -> None:
     assert rig.sent() == []
 
 
+def test_move_from_the_own_address_needs_no_probe_and_is_no_death():
+    rig = Rig(8)
+    previous = NodeRegister(an_id(TARGET), 1, Status.ALIVE, rig.state.own.address, "before")
+    rig.learn(previous, 0.0)
+    rig.detector.moves.has_moved_away(previous.peer, 0.0)
+    assert rig.detector.moves.has_moved_away(previous.peer, 0.0)
+    assert rig.status() is Status.ALIVE
+    assert rig.sent() == []
+
+
 # Closed-port reports.
 
 

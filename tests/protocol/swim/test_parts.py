@@ -8,6 +8,8 @@ from random import Random
 
 import pytest
 
+from gossipgroups.config import Config
+from gossipgroups.protocol.batching.schedule import BatchSchedule
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.live import LiveSet
@@ -72,6 +74,12 @@ def test_shuffled_order_skips_removed_nodes() -> None:
     assert other[0] != due[0]
     live.remove(other[0])
     assert order.next(live, 0.0) is None
+
+
+def test_batches_follow_the_own_clock_under_the_shuffled_order():
+    live = _live(3)
+    schedule = BatchSchedule(ShuffledOrder(live.ids[0], 1.0, Random(1)), live, Config.lan())
+    assert schedule.next(7.5 * schedule.interval) == pytest.approx(8 * schedule.interval)
 
 
 def _cluster(*omit: Part) -> tuple[Simulation, list[Process]]:

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from gossipgroups.config import Config
 from gossipgroups.protocol.ids import NodeId
-from gossipgroups.protocol.swim.suspicion import Suspicion, Suspicions
+from gossipgroups.protocol.swim.suspicion import EVICTION_MEMORY, Suspicion, Suspicions
 from gossipgroups.protocol.wire.messages import REFUSED, SILENT
 from tests.support.nodes import an_id
 
@@ -251,3 +251,21 @@ def test_deadline_shrinks_only_with_new_evidence(
         config.refused_timeout, config.silent_timeout, config.suspicion_multiplier * config.probe_period
     )
     assert suspicion.deadline(live, healthy) >= START + shortest
+
+
+def test_discarding_closed_port_reports_affects_only_that_suspect():
+    suspicions = Suspicions(CONFIG)
+    suspicions.begin(an_id(1), 0, START)
+    for accuser in (2, 3):
+        suspicions.confirm(an_id(1), an_id(accuser), REFUSED, START)
+    suspicions.discard_closed_port_reports(an_id(7))
+    assert suspicions.deadline(8, 6) == START + CONFIG.refused_timeout
+    suspicions.discard_closed_port_reports(an_id(1))
+    assert suspicions.deadline(8, 6) > START + SHORTEST
+
+
+def test_memory_of_evictions_does_not_grow():
+    suspicions, memory = Suspicions(CONFIG), EVICTION_MEMORY * CONFIG.probe_period
+    for number, now in enumerate([START, START + 1, START + 2, START + 1.5 + memory]):
+        suspicions.on_evicted(an_id(number), now)
+    assert list(suspicions._evicted_at) == [an_id(2), an_id(3)]
