@@ -109,3 +109,16 @@ def test_member_changes_do_not_rebuild_the_set_of_groups() -> None:
     after = before.next(state, 1)
     assert after.views is not before.views
     assert after.groups() is before.groups()
+
+
+def test_snapshot_counts_its_groups_and_lists_members_with_their_capabilities():
+    snapshot = Snapshot().next(_state(), 0)
+    assert len(snapshot.views) == 2
+    assert snapshot.members("g") == {"a": {"slots": [4]}, "b": None}
+
+
+def test_node_and_member_show_the_node_id_in_hexadecimal():
+    snapshot = Snapshot().next(_state(), 0)
+    shown_id = f"node_id=bytes.fromhex('{an_id(2).hex()}')"
+    assert repr(snapshot.nodes()[1]).startswith(f"NodeInfo({shown_id}, name='n2', ")
+    assert f", {shown_id}, node_name='n2', " in repr(snapshot.member("g", "a"))

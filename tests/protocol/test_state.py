@@ -155,3 +155,34 @@ def test_forget_ignores_superseded_register() -> None:
     state.merge(a_node(1, 1), 0.0)
     assert not state.forget(a_node(1))
     assert an_id(1) in state.live
+
+
+def _state_with_a_pending_update():
+    state, record = _state(), a_record("g", "a", ME)
+    for register in (a_node(1), GroupRegister("g", 1), record):
+        state.merge(register, 0.0)
+    state.memberships.written(record)
+    state.memberships.update("g", "a", b"\x01")
+    return state
+
+
+def test_pending_update_is_shown_by_one_record_until_it_changes():
+    state = _state_with_a_pending_update()
+    shown = state.shown("g")["a"]
+    assert shown.capabilities == b"\x01"
+    assert state.shown("g")["a"] is shown
+    state.memberships.update("g", "a", b"\x02")
+    assert state.shown("g")["a"].capabilities == b"\x02"
+
+
+def test_pending_update_is_not_shown_on_the_record_of_a_rival():
+    state = _state_with_a_pending_update()
+    state.merge(rival := a_record("g", "a", 1, clock=2), 0.0)
+    assert state.shown("g") == {"a": rival}
+
+
+def test_node_that_has_left_reports_no_new_nodes():
+    state = _state()
+    state.merge(a_node(ME, 0, Status.LEFT), 0.0)
+    assert state.add_nodes([a_node(1)]) == [a_node(1)]
+    assert state.events == []

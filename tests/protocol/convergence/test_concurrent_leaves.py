@@ -8,7 +8,7 @@ from gossipgroups.protocol.status import Status
 from gossipgroups.testing import SimulatedNetwork
 from gossipgroups.testing.medium import Line
 from sims.engine import Simulation, Watcher, address_of
-from tests.support.nodes import Wire
+from tests.support.nodes import Wire, a_node, an_address
 from tests.tiers import defer
 
 
@@ -149,3 +149,28 @@ def test_leaving_nodes_acknowledge_each_other_after_gossip_retransmissions_end(s
     for node in wire.nodes:
         wire.turn(node)
     assert wire.run_until(lambda: all(node.departed for node in wire.nodes), 0.5)
+
+
+def test_roll_call_skips_a_peer_whose_register_was_evicted():
+    wire = Wire(1)
+    (node,) = wire.nodes
+    for number in (1, 2):
+        node._merge(a_node(number), 0.0)
+    node.leave(0.0)
+    node._merge(a_node(3, 0, Status.LEFT), 0.0)
+    node.datagrams(0.0)
+    node.state.forget(a_node(1))
+    node._roll_call.send(node._roll_call.deadline)
+    assert [address for _, address in node._drain(0.0)] == [an_address(2)]
+
+
+def test_closed_port_during_a_roll_call_accounts_for_the_peer_without_a_probe():
+    wire = Wire(2)
+    assert wire.run_until(wire.agree, 10)
+    leaver, gone = wire.nodes
+    leaver.leave(wire.now)
+    leaver._merge(a_node(3, 0, Status.LEFT), wire.now)
+    assert not leaver.departed
+    leaver.refused(gone.state.own.address, wire.last_sent(leaver, gone), wire.now)
+    assert leaver.departed
+    assert gone.node_id not in leaver._prober.unresponsive

@@ -255,3 +255,22 @@ def test_held_view_is_published_although_nothing_else_happens():
     assert views.unpublished == {}
     node.turn(views.deadline - node.now)
     assert set(views.unpublished["g"].records) == {"2", "3"}
+
+
+def test_round_of_an_earlier_epoch_does_not_report_the_current_one():
+    node = Exchange()
+    node.merge(GroupRegister("h", 1))
+    node.receive(Acks, node.epoch_entry("h"))  # converged, but this turn also brings a later epoch
+    node.merge(GroupRegister("h", 3))
+    assert node.events() == []
+
+
+def test_join_does_not_complete_at_its_deadline_while_a_later_creation_of_its_group_is_pending():
+    node = Exchange()
+    number = node.submit(join())
+    node.turn(DEADLINE / 2)
+    node.merge(GroupRegister("g", 3))
+    node.turn(DEADLINE / 2)
+    assert node.result(number) is None
+    node.turn(DEADLINE / 2)
+    assert node.result(number) is False

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from gossipgroups.errors import CoordinatorClosed, GroupAlreadyExists, MemberAlreadyJoined
+from gossipgroups.errors import CoordinatorClosed, GroupAlreadyExists, MemberAlreadyJoined, MemberNotJoined
 from gossipgroups.protocol.convergence.operations import Applied, Done, Operations, Outcome, Refused
-from gossipgroups.protocol.groups.rules import Create, Delete, Join, Leave, LeaveAll, Settle
+from gossipgroups.protocol.convergence.scopes import epoch_scope
+from gossipgroups.protocol.groups.memberships import acknowledge_removal, removal_registers
+from gossipgroups.protocol.groups.rules import Create, Delete, Join, Leave, LeaveAll, Settle, Update
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.registers import MAX_COUNTER, GroupRegister, Register
 from gossipgroups.protocol.state import State
@@ -443,3 +445,80 @@ def test_leave_all_removes_only_the_local_member() -> None:
     assert Done(number, True) in queue.outcomes()
     again = queue.operations.submit(LeaveAll("a"))
     assert queue.run() == [Applied(again), Done(again, True)], "there is nothing to wait for"
+
+
+def test_leave_for_an_earlier_join_keeps_the_member():
+    queue, current = Queue(EXISTS), object()
+    queue.operations.submit(Join("g", "a", NOTHING, token=current))
+    queue.run()
+    number = queue.operations.submit(Leave("g", "a", own=True, token=object()))
+    assert queue.run() == [Applied(number), Done(number, True)]
+    assert list(queue.state.views["g"]) == ["a"]
+
+
+def test_second_join_replaces_the_first_while_a_rival_holds_the_id():
+    queue, first, second = Queue(EXISTS), object(), object()
+    queue.operations.submit(Join("g", "a", NOTHING, token=first))
+    queue.run()
+    queue.merge(a_record("g", "a", OTHER, clock=9))
+    number = queue.operations.submit(Join("g", "a", NOTHING, token=second))
+    assert queue.run() == []
+    queue.holders.answered(an_id(OTHER), False)
+    assert queue.run() == [Applied(number)]
+    assert queue.state.memberships.ended == [(first, "replaced")]
+    assert queue.state.memberships.token_of("g", "a") is second
+
+
+def test_membership_ends_if_its_record_cannot_be_restored():
+    queue, token = Queue(EXISTS), object()
+    queue.operations.submit(Join("g", "a", NOTHING, token=token))
+    queue.run()
+    queue.merge(a_record("g", "a", OTHER, clock=MAX_COUNTER, capabilities=None))
+    queue.run()
+    assert queue.state.memberships.ended == [(token, "removed")]
+
+
+def test_removal_marker_of_a_member_that_has_left_is_only_acknowledged():
+    queue = Queue(EXISTS)
+    marker, _ = removal_registers(a_record("g", "a", ME))
+    queue.merge(marker)
+    queue.operations.keeper.removal_received(marker, 0.0)
+    queue.state.changed_groups.clear()
+    queue.run()
+    assert list(queue.state.replica.records["g"].values()) == [acknowledge_removal(marker)]
+    assert not queue.state.changed_groups
+
+
+def test_update_of_a_resurrected_record_is_written_without_waiting_for_a_batch():
+    """A batch takes its capabilities from the local memberships, which lack this member."""
+    queue = Queue(GroupRegister("g", 2), a_record("g", "a", ME, epoch=3))
+    for member in range(100):
+        queue.operations._delayed._schedule.updated("busy", str(member), 0.0)
+    numbers = [queue.operations.submit(command) for command in (Create("g"), Update("g", "a", b"\x01"))]
+    assert queue.run() == [Applied(number) for number in numbers]
+    assert queue.state.views["g"]["a"].capabilities == b"\x01"
+
+
+def test_held_update_is_refused_if_its_member_is_missing_from_the_view():
+    queue = Queue(EXISTS)
+    queue.operations.submit(Join("g", "a", NOTHING))
+    queue.run()
+    number = queue.operations.submit(Update("g", "a", b"\x01"))
+    for _ in range(2):  # one turn accepts the update, and the next finds it held
+        queue.operations.run(0.0, is_held=lambda group: True)
+    assert queue.outcomes() == [Applied(number)]
+    queue.merge(a_record("g", "a", OTHER, clock=9, capabilities=None))
+    queue.state.views.touched.clear()  # the keeper would otherwise restore the record first
+    (refused,) = queue.run()
+    assert (refused.number, type(refused.error)) == (number, MemberNotJoined)
+
+
+def test_creation_waits_for_no_epoch_of_another_group():
+    queue = Queue()
+    separated, other = (queue.operations.submit(Create(group)) for group in "gh")
+    queue.run()
+    queue.operations.await_epochs(["g"])
+    queue.operations.reported(ROOT, True)
+    assert queue.outcomes() == [Done(other, True)]
+    queue.operations.reported(epoch_scope("g"), True)
+    assert queue.outcomes() == [Done(separated, True)]

@@ -403,3 +403,46 @@ def test_forgotten_group_ends_with_an_empty_view(is_deleted) -> None:
         reporter.report(ROOT)
     reporter.reports.forget("g")
     assert (views.unpublished, views.deadline) == ({"g": ViewReport({}, converged=is_deleted)}, inf)
+
+
+def reporter_with_a_watch():
+    """Return a reporter that has reported member "a" of node 1, and records the later changes."""
+    reporter = Reporter(*NODES, GROUP, a_record("g", "a", 1))
+    reporter.report(ROOT)
+    reporter.report("g")
+    reporter.reports.changes = []
+    return reporter
+
+
+def test_member_whose_record_was_evicted_has_not_left_voluntarily():
+    reporter = reporter_with_a_watch()
+    reporter.state.forget(a_record("g", "a", 1))
+    reporter.merge()
+    reporter.merge(a_node(1, 0, Status.DEAD), a_record("g", "a", 2, clock=2, capabilities=None))
+    assert reporter.report("g") == [MemberLeftGroup("g", True, "a", "failed")]
+
+
+def test_overdue_group_does_not_wait_for_a_creation_that_has_no_deadline():
+    reporter = Reporter(*NODES)
+    reporter.state.merge(GROUP, 0.0)
+    reporter.reports.changed("g", 0.0)
+    assert reporter.reports.waits_for_root("g")
+    assert reporter.reports.report("g", False, DEADLINE)
+    assert reporter.reports.deadline == inf
+
+
+def test_deletion_does_not_tell_watches_of_a_member_of_the_next_epoch():
+    reporter = reporter_with_a_watch()
+    reporter.merge(GroupRegister("g", 3), a_record("g", "b", 2, epoch=3))
+    reporter.report(ROOT)
+    assert [(change.member, change.record) for change in reporter.reports.changes] == [("a", None)]
+
+
+def test_change_of_a_transient_member_names_the_first_snapshot_without_it():
+    reporter = reporter_with_a_watch()
+    reporter.merge(record := a_record("g", "b", 2))
+    reporter.merge(a_record("g", "b", 2, clock=2, capabilities=None))
+    reporter.report("g")
+    joined, *absences = reporter.reports.changes
+    assert (joined.record, joined.outdated_at) == (record, reporter.state.version)
+    assert {(absence.record, absence.outdated_at) for absence in absences} == {(None, inf)}

@@ -979,3 +979,10 @@ def test_epoch_scope_has_its_groups_name_in_entries():
     assert cluster.deliver([(1, cluster.live[0].digest, entry)]) == [None]
     scope = receiver.track_epoch(creation, 0.0, reopen=True)
     assert receiver.close_converged() == [scope]
+
+
+def test_update_to_an_unknown_group_pauses_only_the_whole_state():
+    node = Cluster(3).nodes[1]
+    node.pause("unknown", 5.0, 0.0)
+    assert node[WHOLE].paused_until == 5.0
+    assert "unknown" not in node._scopes

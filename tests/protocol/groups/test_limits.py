@@ -588,6 +588,28 @@ def test_evicting_group_ends_its_local_memberships():
     assert node.state.memberships.members(evicted) == []
 
 
+def test_full_group_makes_room_only_with_a_tombstone_of_its_own():
+    state = State(an_id(0), 1000.0, Limits(members=1))
+    elsewhere, here = (a_record(group, "gone", 0, capabilities=None) for group in "hg")
+    for register in (a_node(0), GroupRegister("g", 1), GroupRegister("h", 1), elsewhere, here):
+        state.merge(register, 0.0)
+    state.tombstones.now = MIN_EVICTION_AGE
+    assert state.tombstone_to_forget_for(a_record("g", "new", 0), 0.0) == here
+
+
+def test_evicted_member_is_no_longer_gossiped_and_its_group_remains():
+    evicting, evicted = sorted((a_record("g", member, 1) for member in "ab"), key=eviction_priority)
+    wire = Wire(1, limits=Limits(members=1))
+    (node,) = wire.nodes
+    for register in (a_node(1), GroupRegister("g", 1), evicted, evicting):
+        node._merge(register, 0.0)
+    assert list(node.state.views["g"].values()) == [evicting]
+    rumours = b"".join(node._gossip.fill(1000))
+    assert evicting.packed in rumours
+    assert evicted.packed not in rumours
+    assert "g" in node._convergence._scopes
+
+
 # Logging.
 
 

@@ -182,3 +182,10 @@ def test_find_looks_up_register_by_key() -> None:
     assert replica.find(GroupRegister("g", 9)) == GROUP
     assert replica.find(a_record("g", "a", 7)) == MEMBER
     assert replica.find(NodeRegister(an_id(2), 0, Status.ALIVE, a_node(2).address, "n2")) is None
+
+
+def test_including_a_compared_or_unknown_register_keeps_the_digest():
+    replica = replica_of([a_node(1)])
+    for register in (a_node(1), a_node(2)):
+        replica.include(register)
+        assert replica.digest == a_node(1).hash

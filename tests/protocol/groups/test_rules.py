@@ -20,9 +20,12 @@ from gossipgroups.protocol.groups.memberships import Memberships, removal_regist
 from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.groups.rules import Command, Create, Delete, Join, Leave, Rules, Update
 from gossipgroups.protocol.groups.view import Views
+from gossipgroups.protocol.ids import Address, NodeId
 from gossipgroups.protocol.registers import (
     MAX_COUNTER,
     GroupRegister,
+    MembershipRegister,
+    NodeRegister,
     Register,
     decode_register,
 )
@@ -254,3 +257,22 @@ def test_accepted_operation_takes_effect_immediately_in_any_state(
 def test_counter_overflow_is_rejected(stored: list[Register], command: Command) -> None:
     with pytest.raises(LimitExceeded):
         Side(*stored).rules.registers(command)
+
+
+def test_own_leave_of_a_remote_member_is_refused():
+    side = Side(EXISTS, a_record("g", "a", OTHER))
+    with pytest.raises(MemberNotJoined):
+        side.do(Leave("g", "a", own=True))
+
+
+@pytest.mark.parametrize(("host", "is_in_this_process"), [(ME, True), (OTHER, False)])
+def test_refused_join_tells_whether_the_holder_is_in_this_process(host, is_in_this_process):
+    holder = NodeId(b"holder" + an_id(ME)[-2:])  # an id ends with the port of its process's listener
+    side = Side(
+        EXISTS,
+        NodeRegister(holder, 0, Status.ALIVE, Address(a_node(host).address.host, 9000), "holder"),
+        MembershipRegister("g", "a", 1, holder, 1, NOTHING),
+    )
+    with pytest.raises(MemberAlreadyJoined) as error:
+        side.do(Join("g", "a", NOTHING))
+    assert ("another coordinator in this process" in str(error.value)) is is_in_this_process

@@ -9,6 +9,7 @@ import pytest
 from gossipgroups.protocol.convergence.operations import Done
 from gossipgroups.protocol.groups import tombstones
 from gossipgroups.protocol.groups.epochs import epoch_of, exists
+from gossipgroups.protocol.groups.limits import Limits, eviction_priority
 from gossipgroups.protocol.groups.rules import Create, Delete, Join, Leave
 from gossipgroups.protocol.receiving.receiver import MAX_JOIN_TOMBSTONES
 from gossipgroups.protocol.registers import GroupRegister, NodeRegister, Register
@@ -182,3 +183,26 @@ def test_join_completes_under_continuous_changes() -> None:
         wire.run(0.001)
     assert joiner.joined
     assert isinstance(joiner.state.own, NodeRegister)
+
+
+def a_version_1_node(number, status=Status.ALIVE):
+    return replace(a_node(number, 0, status), protocols=0x11)
+
+
+def test_tombstones_are_compared_until_the_last_version_1_node_is_gone():
+    state, deleted = State(an_id(0), 100.0), GroupRegister("g", 2)
+    for register in (a_node(0), deleted, a_version_1_node(1), a_version_1_node(2)):
+        state.merge(register, 0.0)
+    state.merge(a_version_1_node(1, Status.LEFT), 0.0)
+    assert deleted in compared(state.replica)
+    state.merge(a_version_1_node(2, Status.LEFT), 0.0)
+    assert deleted not in compared(state.replica)
+
+
+def test_own_tombstone_over_the_node_limit_is_not_compared_with_a_version_1_node():
+    kept, own = sorted(range(2), key=lambda number: eviction_priority(a_node(number)))
+    state = State(an_id(own), 100.0, Limits(nodes=1))
+    for register in (a_node(own), a_node(own, 0, Status.LEFT), a_version_1_node(kept)):
+        state.merge(register, 0.0)
+    assert state.replica.aside
+    assert compared(state.replica) == {a_version_1_node(kept)}
