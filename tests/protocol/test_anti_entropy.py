@@ -15,6 +15,7 @@ from gossipgroups.protocol import anti_entropy
 from gossipgroups.protocol.anti_entropy import (
     HASH_SCAN_BURST,
     HASH_SCAN_RATE,
+    LISTINGS_PER_TURN,
     MAX_QUEUED_REQUESTS,
     OWN_REPAIRS_IN_A_ROW,
     REPLY_BURST,
@@ -635,3 +636,11 @@ def test_only_serving_the_ignored_peer_cancels_its_turn(served, is_still_due):
     assert not _serves_crossing_request(side, a_peer(2), own_repairs=0)
     side.receive(a_peer(served), [Buckets(0, b"")])
     assert _serves_crossing_request(side, a_peer(2), own_repairs=OWN_REPAIRS_IN_A_ROW) == is_still_due
+
+
+def test_hashes_of_only_a_few_peers_are_compared_in_one_turn():
+    side = Side(0, [a_node(0)])
+    empty_listing = Hashes([Interval(0, 2**64 - 1, b"")])
+    for number in range(1, LISTINGS_PER_TURN + 2):
+        side.receive(a_peer(number), [empty_listing])
+    assert len(side.send()) == LISTINGS_PER_TURN

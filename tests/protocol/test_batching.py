@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from dataclasses import replace
 from itertools import pairwise
+from math import inf
 from statistics import mean
 
 import pytest
@@ -16,18 +17,24 @@ from gossipgroups.errors import CoordinatorClosed, LimitExceeded, MemberNotJoine
 from gossipgroups.events import MemberJoinedGroup
 from gossipgroups.protocol.batching.delayed_updates import MAX_DEFERRED_BATCHES, DelayedUpdates
 from gossipgroups.protocol.batching.schedule import MAX_BATCH_DELAY, UPDATE_RATE, BatchSchedule
+from gossipgroups.protocol.batching.spreader import BatchSpreader
 from gossipgroups.protocol.convergence.operations import Applied, Done, Refused
 from gossipgroups.protocol.groups.rules import Command, Join, Leave, Settle, Update
 from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.registers import (
     MAX_COUNTER,
+    GroupRegister,
     MembershipRegister,
     encode_capabilities,
 )
 from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.protocol.spanning import tree_of
+from gossipgroups.protocol.state import State
+from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.order import ProbeOrder
-from tests.support.nodes import NOTHING, Wire, a_live_set, an_id
+from gossipgroups.protocol.wire.outbox import Outbox
+from gossipgroups.protocol.wire.seal import TaggedSeal
+from tests.support.nodes import CLUSTER, NOTHING, Wire, a_live_set, a_node, a_record, an_id, delayed_updates
 
 RATE = 5
 """Updates per member per second."""
@@ -396,3 +403,89 @@ def test_small_cluster_uses_shorter_batch_interval() -> None:
     assert schedule.interval < Config.lan().gossip_interval / 2
     live.add(an_id(17))
     assert schedule.interval == Config.lan().gossip_interval
+
+
+def test_update_that_the_gate_releases_during_batching_waits_for_the_next_batch():
+    delayed = delayed_updates(0)
+    for member in range(100):
+        delayed._schedule.updated("g", str(member), 0.0)
+    delayed.add("g", "a", 1, 0.0)
+    assert delayed.take(0.0, is_held=lambda group: True) == {}
+    assert delayed.take(0.0) == {}
+    assert delayed.take(delayed.deadline) == {("g", "a"): [1]}
+
+
+def test_removing_one_members_updates_keeps_the_batch_of_the_others():
+    delayed = delayed_updates(0)
+    delayed.add("g", "a", 1, 0.0)
+    delayed.add("g", "b", 2, 0.0)
+    due = delayed.deadline
+    assert delayed.remove("g", "a") == [1]
+    assert delayed.take(due) == {("g", "b"): [2]}
+
+
+class Spreader:
+    """The batch spreader of node 0 among five nodes, which each have a member in group `g`."""
+
+    def __init__(self, config):
+        self.state, self.outbox = State(an_id(0), 100.0), Outbox(an_id(0), TaggedSeal(CLUSTER))
+        self.records = [a_record("g", f"m{number}", number) for number in range(5)]
+        for register in (*map(a_node, range(5)), GroupRegister("g", 1), *self.records):
+            self.state.merge(register, 0.0)
+        self.schedule = BatchSchedule(ProbeOrder(an_id(0), config.probe_period), self.state.live, config)
+        self.spreader = BatchSpreader(self.state, self.schedule, lambda group, until, now: None, self.outbox)
+
+    def send(self, now):
+        """Return the datagrams that are due."""
+        self.spreader.send(now)
+        return [datagram for datagram, _ in self.outbox.drain(lambda room: [], lambda peer: b"")]
+
+    def finish(self):
+        """Return the datagrams of all remaining timeouts."""
+        sent = []
+        while self.spreader.deadline < inf:
+            sent += self.send(self.spreader.deadline)
+        return sent
+
+
+def test_node_that_leaves_abandons_its_batches():
+    node = Spreader(Config.lan())
+    node.spreader.add(node.records[0], an_id(0))
+    node.send(0.0)
+    assert node.spreader.deadline < inf
+    node.state.merge(a_node(0, 0, Status.LEFT), 0.0)
+    assert node.send(node.spreader.deadline) == []
+    assert node.spreader.deadline == inf
+
+
+def test_update_from_a_sender_that_is_not_live_joins_the_current_batch():
+    node = Spreader(Config.wan())
+    node.spreader.add(node.records[1], an_id(77))
+    sent = node.send(100.0) + node.finish()
+    tree = tree_of(node.state.live, node.schedule.root(100.0))
+    assert len(sent) == len({*tree.next_above(0), *tree.next_below(0)})
+    assert all(node.records[1].packed in datagram for datagram in sent)
+
+
+def test_earlier_batch_keeps_its_timeout_when_the_next_one_begins():
+    node = Spreader(Config.wan())
+    times = (number * node.schedule.interval for number in range(1000))
+    now = next(at for at in times if tree_of(node.state.live, node.schedule.root(at)).root == 0)
+    node.spreader.add(node.records[0], an_id(0))
+    assert node.send(now) == [], "the root waits for its children"
+    due = node.spreader.deadline
+    node.schedule.root = lambda now: 0  # as if the shared clock had jumped to another batch
+    node.spreader.add(node.records[1], an_id(77))
+    assert not any(node.records[0].packed in datagram for datagram in node.send((now + due) / 2))
+    assert any(node.records[0].packed in datagram for datagram in node.send(due))
+
+
+@pytest.mark.parametrize("gossip", [True, False])
+def test_batched_update_is_forwarded_only_if_it_would_be_gossiped(gossip):
+    (node,) = Wire(1).nodes
+    for register in (a_node(1), GroupRegister("g", 1), a_record("g", "a", 1)):
+        node._merge(register, 0.0)
+    now = node._updater.propagation.schedule.next(0.0)
+    make_busy(node, now)
+    node._merge(a_record("g", "a", 1, clock=2, capabilities=b"\x01"), now, gossip=gossip)
+    assert bool(node._spreader._new) is gossip

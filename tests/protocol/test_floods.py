@@ -9,10 +9,12 @@ from gossipgroups.protocol.groups.rules import Create, Join, Leave, LeaveAll, Up
 from gossipgroups.protocol.ids import CLAIM_GROUPS
 from gossipgroups.protocol.registers import encode_capabilities
 from gossipgroups.protocol.status import Status
+from gossipgroups.protocol.wire.messages import ROOT
 from gossipgroups.testing import Constant, Line
 from sims.engine import Simulation
 from sims.measures.cluster import NOTHING, make_whole
 from sims.measures.preformed import GROUP, preform
+from tests.support.nodes import Wire
 
 CLAIMS = CLAIM_GROUPS[0]
 LARGE = encode_capabilities("x" * 500)
@@ -144,6 +146,37 @@ def test_lease_expiry_removes_held_members_at_once(holding):
     holding.call(LeaveAll(None))
     assert holding.node.idle
     assert len(holding.views[GROUP]) == len(holding.peers)
+
+
+def close_gate(node, now):
+    """Make a node hold starts and stops, as if the root scope were starved."""
+    node._gate.turn_ended({ROOT}, {ROOT}, now)
+    node._gate.turn_ended = lambda *_: None  # so that convergence does not end the hold early
+    assert node._gate.holds(now)
+    return node._gate.deadline(now)
+
+
+def test_new_node_is_held_until_the_gate_opens():
+    wire = Wire(1)
+    (seed,) = wire.nodes
+    opens_at = close_gate(seed, wire.now)
+    joiner = wire.add(seeds=[seed])
+    wire.run(opens_at - wire.delay)
+    assert joiner.node_id not in seed.state.live
+    wire.run(1.5 * wire.delay)
+    assert joiner.node_id in seed.state.live
+
+
+def test_leave_is_held_until_the_gate_opens():
+    wire = Wire(1)
+    (node,) = wire.nodes
+    opens_at = close_gate(node, wire.now)
+    node.leave(wire.now)
+    wire.turn(node)
+    wire.run(opens_at - wire.delay)
+    assert node.state.own.status is Status.ALIVE
+    wire.run(2 * wire.delay)
+    assert node.state.own.status is Status.LEFT
 
 
 def test_stop_releases_a_batch(holding):

@@ -11,10 +11,10 @@ from gossipgroups.events import GroupCreated
 from gossipgroups.protocol.gossip import EXTRA_COPY_PROBABILITY
 from gossipgroups.protocol.groups.rules import Create, Join
 from gossipgroups.protocol.node import MAX_LAG, Node
-from gossipgroups.protocol.spanning import BRANCHES
+from gossipgroups.protocol.spanning import BRANCHES, tree_of
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.wire.messages import AckRequest, Rumours
-from tests.support.nodes import NOTHING, Wire, opened
+from tests.support.nodes import NOTHING, Wire, a_node, an_id, opened
 
 LAN = Config.lan()
 NODES = 40
@@ -142,3 +142,14 @@ def test_known_receive_lag_suppresses_retries(knows: bool, delay: float) -> None
         assert max(len(requests), repeats) < NODES / 3
     else:
         assert len(requests) > 2 * NODES
+
+
+@pytest.mark.parametrize(("round_trip", "targets"), [(LAN.settle_pace, 1), (4 * LAN.settle_pace, 4)])
+def test_new_node_is_announced_directly_to_all_of_a_small_and_distant_cluster(round_trip, targets):
+    (node,) = Wire(1).nodes
+    for number in range(1, 5):
+        node._merge(a_node(number), 0.0)
+    node._prober.round_trips.mean = round_trip
+    live = node.state.live
+    tree = tree_of(live, live.index(an_id(1)))  # this node and the new one are leaves
+    assert len(node._gossip._tree_targets([tree], newcomers={an_id(2)})) == targets
