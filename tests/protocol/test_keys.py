@@ -139,3 +139,13 @@ async def test_existing_key_with_the_reserved_plaintext_id_can_be_rotated(autoju
             await trio.sleep(5)
             with pytest.raises(KeyInUse, match="'b'"):
                 await a.remove_key(old.id)
+
+
+def test_key_ring_refuses_the_text_of_a_key():
+    with pytest.raises(InvalidValue, match="requires Key objects"):
+        KeyRing([Key(bytes(KEY_BYTES)).text])
+
+
+def test_key_file_whose_line_breaks_became_spaces_keeps_all_keys():
+    ring = KeyRing([Key(bytes([1]) * KEY_BYTES), PLAIN, Key(bytes([2]) * KEY_BYTES)])
+    assert KeyRing.parse(ring.text.replace("\n", " ")) == ring

@@ -240,3 +240,22 @@ def test_capabilities_that_cannot_round_trip_are_rejected() -> None:
 @pytest.mark.parametrize("packed", [b"", b"\xc1", b"\x92\x01", b"\x01\x01", b"\xa1\xff"])
 def test_undecodable_remote_capabilities_are_returned_as_bytes(packed: bytes) -> None:
     assert decode_capabilities(packed) == packed
+
+
+def test_register_of_the_wildcard_id_is_rejected():
+    with pytest.raises(BadPacket, match="register node id"):
+        decode_register(dataclasses.replace(a_node(1), node_id=WILDCARD_ID).packed)
+
+
+@pytest.mark.parametrize("key_ids", [b"\x01", bytes(100), 7])
+def test_register_with_malformed_key_ids_is_rejected(key_ids):
+    with pytest.raises(BadPacket, match="register keys"):
+        decode_register(dataclasses.replace(a_node(1), key_ids=key_ids).packed)
+
+
+@pytest.mark.parametrize(
+    "value", [[[bytes(1000)] * 100] * 100, memoryview(bytes(10**7))], ids=["shared lists", "memoryview"]
+)
+def test_huge_capabilities_are_refused_before_they_are_encoded(value):
+    with pytest.raises(LimitExceeded, match="bytes or more"):
+        encode_capabilities(value)

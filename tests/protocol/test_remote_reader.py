@@ -15,13 +15,15 @@ from gossipgroups.protocol.groups.rules import Create, Delete, Join
 from gossipgroups.protocol.ids import Address, NodeId
 from gossipgroups.protocol.keys import Key, KeyRing
 from gossipgroups.protocol.node import Node
+from gossipgroups.protocol.packing import pack
 from gossipgroups.protocol.receiving import receiver
-from gossipgroups.protocol.registers import NodeRegister
+from gossipgroups.protocol.registers import GroupRegister, NodeRegister
 from gossipgroups.protocol.remote_reader import Observer
 from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.protocol.status import Status
-from gossipgroups.protocol.wire.messages import MAX_GONE, AskGone, BusyReport
-from gossipgroups.protocol.wire.seal import Seal, make_seal
+from gossipgroups.protocol.wire.messages import MAX_GONE, AskGone, BusyReport, Cookie, Ping, Repair, Rumours
+from gossipgroups.protocol.wire.seal import Seal, TaggedSeal, make_seal, quoted_key_id
+from tests.support.nodes import CLUSTER, opened, sealed
 
 OBSERVER, SEED = Address("192.0.2.1", 1), Address("192.0.2.2", 7946)
 
@@ -184,3 +186,40 @@ def test_observer_learns_which_suspects_are_busy():
         ("seed", "alive", False),
     ]
     assert [cells[2] for cells in node_table(rows, "live")[1]] == ["suspect", "busy", "alive"]
+
+
+def observer_of_node_1():
+    """Return an observer that node 1 has answered, and the observer's id."""
+    observer = Observer(TaggedSeal(CLUSTER), random.Random(4))
+    observer.ask((SEED,))
+    ((datagram, _),) = observer.datagrams()
+    greeting = opened(datagram)
+    (ping,) = (section for section in greeting.sections if isinstance(section, Ping))
+    observer.receive(sealed(1, greeting.sender, Cookie(ping.number, bytes(8))), 0.0)
+    return observer, greeting.sender
+
+
+def test_observer_takes_registers_only_from_repairs_of_the_queried_node():
+    observer, observer_id = observer_of_node_1()
+    for sender, section in (
+        (2, Repair([GroupRegister("from another node", 1).packed], [])),
+        (1, Rumours([GroupRegister("gossiped", 1).packed])),
+        (1, Repair([GroupRegister("repaired", 1).packed], [])),
+    ):
+        observer.receive(sealed(sender, observer_id, section), 0.0)
+    assert list(observer.state.replica.groups) == ["repaired"]
+
+
+def test_observer_skips_registers_of_a_later_version():
+    observer, observer_id = observer_of_node_1()
+    unknown_kind = pack((9, b"future"))
+    observer.receive(sealed(1, observer_id, Repair([unknown_kind, GroupRegister("g", 1).packed], [])), 0.0)
+    assert list(observer.state.replica.groups) == ["g"]
+
+
+def test_observer_retries_under_its_other_keys():
+    new, old = Key(bytes([1]) * 32), Key(bytes([2]) * 32)
+    observer = Observer(a_seal(KeyRing([new, old])), random.Random(4))
+    for expected in ([new.id], [new.id, old.id]):
+        observer.ask((SEED,))
+        assert sorted(quoted_key_id(datagram) for datagram, _ in observer.datagrams()) == sorted(expected)

@@ -11,7 +11,15 @@ from math import inf
 import pytest
 
 from gossipgroups.errors import GroupNotCreated
-from gossipgroups.protocol.messaging.asker import ASK_BURST, ASK_RATE, MAX_UNSENT, SHARED_SLOTS, GroupAsk
+from gossipgroups.protocol.ids import encode_name
+from gossipgroups.protocol.messaging.asker import (
+    ASK_BURST,
+    ASK_RATE,
+    MAX_UNSENT,
+    SHARED_SLOTS,
+    GroupAsk,
+    hosted_topic,
+)
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.wire.messages import (
     ANSWERED,
@@ -320,3 +328,51 @@ def test_plain_request_is_not_delayed_after_a_pause():
     rig.messenger.asker.doubt_peers(inf)
     rig.ask()
     assert [ask.number for _, _, ask in rig.run()] == [1]
+
+
+def ask_by_name(rig, member):
+    """Ask one member as a coordinator does, which names a hosted member in the topic."""
+    call = GroupAsk("g", "topic", b"value", 5.0, names_hosted=True)
+    rig.messenger.ask(call, [member], rig.now)
+    return call
+
+
+def test_hosted_member_gets_its_own_topic_and_slots():
+    rig = Rig()
+    call = ask_by_name(rig, "m1")
+    ((_, ask),) = rig.step()
+    assert ask.topic == encode_name(hosted_topic("topic", "m1"))
+    assert call.key == "m1"
+    pairs = [("topic", "m1"), ("topic", "m2"), ("other", "m1"), ("1topic", "m")]
+    assert len({hosted_topic(topic, member) for topic, member in pairs}) == len(pairs)
+
+
+@pytest.mark.parametrize(("member", "is_hosted"), [("m1", True), ("n1", False)])
+def test_missing_handler_of_a_hosted_member_comes_with_advice(member, is_hosted):
+    rig = Rig()
+    rig.state.merge(a_record("g", "n1", 1), 0.0)
+    call = ask_by_name(rig, member)
+    ((_, ask),) = rig.step()
+    rig.receive(1, Answer(ask.number, ask.slot, NO_HANDLER, b""))
+    assert call.failed == {member: "no handler"}
+    assert (b"a hosted member needs its own" in call.details[member]) is is_hosted
+
+
+def test_request_continues_if_its_node_is_live_again_before_the_next_poll():
+    rig = Rig()
+    call = rig.ask()
+    rig.step()
+    rig.state.merge(a_node(1, 0, Status.LEFT), rig.now)
+    rig.step()
+    rig.state.merge(a_node(1, 1), rig.now)
+    rig.run(2 * MAX_TIMEOUT, answering=nobody)
+    rig.state.merge(a_node(1, 1, Status.LEFT), rig.now)  # its final polls begin afresh
+    rig.run()
+    assert call.values == {"m1": b"reply"}
+
+
+def test_proof_is_not_taken_for_a_cookie():
+    rig = Rig()
+    rig.ask()
+    rig.step()
+    assert rig.receive(1, Proof(b"12345678")) == []

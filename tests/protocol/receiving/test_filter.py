@@ -21,6 +21,7 @@ from gossipgroups.protocol.receiving.filter import (
     FOR_ANOTHER,
     MAX_ALIAS_REPLIES,
     MAX_UNKNOWN_SENDERS,
+    START_LINGER,
     UNPROVED,
     DatagramFilter,
 )
@@ -31,9 +32,11 @@ from gossipgroups.protocol.receiving.host_limits import (
     MAX_TRACKED_HOSTS,
     HostLimits,
 )
+from gossipgroups.protocol.receiving.pending_pings import PendingPings
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.moves import Moves
+from gossipgroups.protocol.swim.probe import Purpose
 from gossipgroups.protocol.wire.codec import pack_payload, pack_section
 from gossipgroups.protocol.wire.cookies import COOKIE_SECONDS, Cookies
 from gossipgroups.protocol.wire.header import Header, Message
@@ -43,10 +46,13 @@ from gossipgroups.protocol.wire.messages import (
     Ack,
     AckRequest,
     Acks,
+    AskGone,
     Buckets,
     Cookie,
     Entry,
+    Gone,
     Nack,
+    NotMe,
     Ping,
     PingReq,
     Proof,
@@ -577,6 +583,50 @@ def test_unknown_sender_table_evicts_oldest_entry() -> None:
     assert rig.deliver(4) is None
 
 
+@pytest.mark.parametrize("receiver", [ME, an_id(2)], ids=["for this node", "for another"])
+def test_accept_rejects_a_replay_without_the_earlier_check(receiver):
+    rig, message = Rig(), Message(an_id(1), receiver, 5, [])
+    rig.filter.accept(message, an_address(1), 1000, 0.0)
+    with pytest.raises(BadPacket, match="replayed"):
+        rig.filter.accept(message, an_address(1), 1000, 0.0)
+
+
+def test_validation_of_an_untracked_sender_is_not_remembered():
+    rig = Rig()
+    rig.filter.set_validated(a_peer(1))
+    assert len(rig.filter) == 0
+    assert rig.deliver(1) is None
+    assert not rig.filter.is_validated(a_peer(1))
+
+
+def test_unsolicited_cookies_of_a_sender_are_echoed_once_per_second():
+    rig, echoes = Rig(), []
+    for now in (0.0, 0.5, 1.0):
+        assert rig.deliver(1, Cookie(0, b"12345678"), source=an_address(50), now=now) == "elsewhere"
+        echoes.append(len(rig.outbox.drain(lambda room: [], lambda peer: b"")))
+    assert echoes == [1, 0, 1]
+
+
+def test_only_the_latest_challenges_are_remembered(monkeypatch):
+    monkeypatch.setattr("gossipgroups.protocol.receiving.filter.MAX_UNKNOWN_SENDERS", 2)
+    rig = Rig()
+    rig.replica.merge(a_node(3))
+    for sender in (1, 2, 3):
+        rig.deliver(sender, source=an_address(50))
+    assert len(rig.challenged()) == 3
+    for sender in (3, 2, 1):
+        rig.deliver(sender, source=an_address(50))
+    assert rig.challenged() == [a_peer(1)]
+
+
+@pytest.mark.parametrize(("delay", "reason"), [(1.0, None), (START_LINGER, "elsewhere")])
+def test_gossip_on_the_direct_path_may_overtake_the_register_of_a_starting_node(delay, reason):
+    rig, proxy = Rig(), an_address(50)
+    proof = Proof(rig.filter._cookies.make(Peer(an_id(7), proxy), 0.0))
+    assert rig.deliver(7, proof, source=proxy) is None
+    assert rig.deliver(7, Rumours([a_node(1).packed]), now=delay) == reason
+
+
 # The filter within a node.
 
 
@@ -737,6 +787,33 @@ def test_probe_is_retried_after_cookie_challenge_without_suspicion() -> None:
         for other in wire.nodes
         if node is not other
     )
+
+
+def test_datagram_from_the_wildcard_id_is_dropped():
+    node = a_lone_node()
+    datagram = sealed_as(Header(WILDCARD_ID, node.node_id, 1), Ping(1, 0, 0))
+    assert node.receive(datagram, an_address(9), 0.0) == "sender"
+
+
+@pytest.mark.parametrize(("offset", "is_answer"), [(0, True), (1, False)])
+def test_not_me_is_an_answer_only_with_the_number_of_a_pending_ping(offset, is_answer):
+    node = a_lone_node()
+    node._merge(a_node(1), 0.0)
+    node._detector.probe(an_id(1), Purpose.ROUND, 0.0)
+    (probe,) = node._prober.probes_of(an_id(1))
+    reply = Message(an_id(9), node.node_id, 1, [NotMe(probe.number + offset, an_id(1))])
+    assert PendingPings(node._prober, node._contacts, node.state.replica).is_answer(reply) is is_answer
+
+
+@pytest.mark.parametrize("is_validated", [True, False])
+def test_only_a_validated_address_is_told_of_departed_nodes(is_validated):
+    node = a_lone_node()
+    node._merge(a_node(9), 0.0)
+    if is_validated:
+        meet(node, 9)
+    padding = Want(bytes(800))  # so that the size limit alone would allow the reply
+    replies = replies_to(node, sealed(9, node.node_id, AskGone(), padding), now=0.0)
+    assert any(Gone(0) in opened(reply).sections for reply in replies) is is_validated
 
 
 class Recorder(Watcher):

@@ -226,3 +226,16 @@ def test_add_together_never_splits_sections_or_exceeds_a_limit():
     outbox.limit(a_peer(1), outbox.size_of(b"".join(packed)) - 1)
     outbox.add_together(a_peer(1), packed)
     assert a_peer(1) not in outbox
+
+
+def test_sections_that_belong_together_are_not_sent_beyond_the_limit():
+    outbox, together = _outbox(), [pack_section(Ack(1, 0)), pack_section(Joining(1))]
+    outbox.limit(a_peer(2), outbox.size_of(b"".join(together)))
+    for _ in range(2):
+        outbox.add_together(a_peer(2), together)
+    sent = [
+        section
+        for datagram, _ in outbox.drain(_no_rumours, _challenge)
+        for section in opened(datagram).sections
+    ]
+    assert [section for section in sent if not isinstance(section, Cookie)] == [Ack(1, 0), Joining(1)]
