@@ -123,3 +123,13 @@ def test_probe_result_applies_only_to_probed_address() -> None:
     assert not moves.has_moved_away(new, 0.2)
     moves.answered(an_id(1), is_there=False)
     assert moves.has_moved_away(new, 0.3)
+
+
+def test_move_changes_nothing_without_a_new_address_or_after_a_leave():
+    (node,) = Wire(1).nodes
+    before = node.state.own
+    node.move(before.address, 0.0)
+    assert node.state.own == before
+    node.leave(0.0)
+    node.move(Address("10.9.0.1", 7946), 0.0)
+    assert node.state.own == before.become(Status.LEFT)

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from gossipgroups.config import DATAGRAM_BYTES, Config
-from gossipgroups.errors import CoordinatorClosed, MemberAlreadyJoined
+from gossipgroups.errors import CoordinatorClosed, InvalidValue, MemberAlreadyJoined
 from gossipgroups.events import (
     AddressUnreachable,
     DeclaredDead,
@@ -34,6 +34,7 @@ from gossipgroups.protocol.convergence.operations import Applied, Done, Refused
 from gossipgroups.protocol.gossip import SUSPICION_BURST_ROUNDS
 from gossipgroups.protocol.groups.rules import Create, Delete, Join, Leave, Update
 from gossipgroups.protocol.ids import Address
+from gossipgroups.protocol.keys import Key, KeyRing
 from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.receiving.updater import StateUpdater
 from gossipgroups.protocol.registers import (
@@ -45,9 +46,13 @@ from gossipgroups.protocol.registers import (
     encode_capabilities,
 )
 from gossipgroups.protocol.status import Status
+from gossipgroups.protocol.swim.findings import StatusFinding
 from gossipgroups.protocol.wire.header import Header
 from gossipgroups.protocol.wire.messages import (
+    NO_COOKIE,
+    REFUSED,
     ROOT,
+    SILENT,
     Accusation,
     Accusations,
     Ack,
@@ -55,9 +60,11 @@ from gossipgroups.protocol.wire.messages import (
     Acks,
     Buckets,
     Entry,
+    Joining,
     NotMe,
     Ping,
     PingReq,
+    Proof,
     Repair,
     Rumours,
     Want,
@@ -1110,3 +1117,131 @@ def test_unreachable_address_is_reported_once() -> None:
     events = [event for event in wire.events[node] if isinstance(event, AddressUnreachable)]
     assert events == [AddressUnreachable(node.node_id, node.state.own.name, wrong)]
     assert not node.stats.is_reachable
+
+
+# Reads, diagnostics and other calls of the driver.
+
+
+def _node_with_peers(*numbers):
+    """Return a node whose peers have validated addresses, and send only what a test says."""
+    (node,) = Wire(1).nodes
+    for number in numbers:
+        node._merge(a_node(number), 0.0)
+        meet(node, number)
+    return node
+
+
+def _deliver(node, sender, *sections):
+    assert node.receive(sealed(sender, node.node_id, *sections), an_address(sender), 0.0) is None
+
+
+def test_read_holds_later_operations_until_it_ends():
+    node = _node_with_peers()
+    node.submit(Create("before"), 0.0)
+    assert node.begin_read() == node.queued.start, "no earlier operation is queued, so the read is due"
+    node.submit(Create("after"), 0.0)
+    assert list(node.state.replica.groups) == ["before"]
+    assert node.end_read(0.0)
+    assert list(node.state.replica.groups) == ["before", "after"]
+
+
+def test_read_may_end_after_a_leave_has_released_it():
+    node = _node_with_peers()
+    node.begin_read()
+    number = node.submit(Create("g"), 0.0)
+    node.leave(0.0)
+    assert Applied(number) in node.outcomes()
+    assert not node.end_read(0.0)
+
+
+def test_reading_a_datagram_does_not_process_it():
+    node = _node_with_peers(1)
+    datagram = sealed(1, node.node_id, Ping(5, 0, 0))
+    assert node.read(datagram) == opened(datagram)
+    assert node.receive(datagram, an_address(1), 0.0) is None, "it must not count as a replay"
+
+
+def test_node_without_keys_cannot_begin_to_use_them():
+    with pytest.raises(InvalidValue, match="started without keys"):
+        _node_with_peers().use_keys(KeyRing([Key(bytes(32))]), 0.0)
+
+
+def test_hurried_join_pings_the_seed_at_once():
+    wire = Wire(1)
+    (node,) = wire.nodes
+    node.seek((an_address(50),), wire.now)
+    wire.turn(node)
+    wire.sent.clear()
+    node.hurry_join()
+    wire.turn(node)
+    assert [address for *_, address in wire.sent] == [an_address(50)]
+
+
+def test_dead_node_has_a_closed_port_only_after_a_report():
+    node = _node_with_peers(1)
+    node._merge(a_node(1, 0, Status.DEAD), 0.0)
+    assert not node.has_closed_port(an_id(1))
+    node._contacts.on_refused(an_address(1))
+    assert node.has_closed_port(an_id(1))
+
+
+@pytest.mark.parametrize("is_still_starting", [True, False])
+def test_ack_of_a_join_ping_is_marked_only_if_the_start_lasts_until_it_is_sent(is_still_starting):
+    node = _node_with_peers(1)
+    node.seek((an_address(50),), 0.0)
+    _deliver(node, 1, Proof(NO_COOKIE), Ping(5, 0, 0))
+    if not is_still_starting:
+        node.finish_startup()
+    sent = {type(section) for datagram, _ in node.datagrams(0.0) for section in opened(datagram).sections}
+    assert Ack in sent
+    assert (Joining in sent) is is_still_starting
+
+
+def test_sightings_are_a_copy_that_names_the_accusers():
+    node = _node_with_peers(1, 2)
+    _deliver(node, 2, Accusations([Accusation(an_id(1), 0, an_id(2), SILENT)]))
+    node.state.sightings.round_trips[an_id(2)] = 0.25
+    sightings = node.sightings(0.0)
+    node.state.sightings.forget(an_id(2))
+    assert sightings.accusers == {an_id(1): (an_id(2),)}
+    assert sightings.round_trips == {an_id(2): 0.25}
+    assert sightings.last_seen_at[an_id(2)] == sightings.changed_at[an_id(2)] == 0.0
+
+
+def _node_that_explains():
+    node = _node_with_peers(1, 2)
+    node.findings.are_wanted = lambda: True
+    return node
+
+
+@pytest.mark.parametrize(("evidence", "why"), [(SILENT, "no answer"), (REFUSED, "its port is closed")])
+def test_findings_name_the_evidence_and_the_accuser_of_a_suspicion_and_its_timeout(evidence, why):
+    node = _node_that_explains()
+    _deliver(node, 2, Accusations([Accusation(an_id(1), 0, an_id(2), evidence)]))
+    assert node.findings.take() == [StatusFinding(a_node(1, 0, Status.SUSPECT), why, ("n2",))]
+    node._detector._expire(an_id(1), 0.0)
+    assert node.findings.take() == [StatusFinding(a_node(1, 0, Status.DEAD), "suspicion timed out", ("n2",))]
+
+
+@pytest.mark.parametrize(
+    ("register", "why"), [(a_node(1, 1), "suspicion refuted"), (a_node(1, 0, Status.LEFT), "reported")]
+)
+def test_findings_name_the_node_whose_news_ends_a_suspicion(register, why):
+    node = _node_that_explains()
+    node._merge(a_node(1, 0, Status.SUSPECT), 0.0)
+    _deliver(node, 2, Rumours([register.packed]))
+    assert node.findings.take() == [StatusFinding(register, why, ("n2",))]
+
+
+def test_findings_keep_the_cause_of_a_death_that_this_node_declares():
+    node, dead = _node_that_explains(), a_node(1, 0, Status.DEAD)
+    node._merge(a_node(1, 0, Status.SUSPECT), 0.0)
+    node._merge(dead, 0.0, why="another process replied at its address")
+    assert node.findings.take() == [StatusFinding(dead, "another process replied at its address")]
+
+
+def test_findings_name_the_accuser_that_this_node_refutes():
+    node = _node_that_explains()
+    accused = node.state.own
+    _deliver(node, 2, Accusations([Accusation(node.node_id, 0, an_id(1), SILENT)]))
+    assert node.findings.take() == [StatusFinding(accused, "refuting an accusation", ("n1",))]
