@@ -5,6 +5,8 @@ Each pass visits every peer once in a new random order. A node starts one probe 
 
 from __future__ import annotations
 
+from math import inf
+
 from gossipgroups.protocol.ids import NodeId, Random
 from gossipgroups.protocol.swim.live import LiveSet
 from gossipgroups.protocol.swim.order import NextProbe
@@ -18,7 +20,8 @@ class ShuffledOrder:
         self._period = period
         self._random = random
         self._pass: list[NodeId] = []
-        self._due: float | None = None
+        self._due = inf
+        """When the next probe is due. The first call of `next` draws the phase."""
 
     def clock(self, now: float) -> int:
         """Return 0, because this order needs no shared clock."""
@@ -33,7 +36,7 @@ class ShuffledOrder:
 
     def next(self, live: LiveSet, now: float) -> NextProbe | None:
         """Return the next probe, or `None` if there are no peers."""
-        if self._due is None:
+        if self._due == inf:
             self._due = now + self._period * self._random.random()
         while self._pass and self._pass[-1] not in live:
             self._pass.pop()
@@ -45,10 +48,8 @@ class ShuffledOrder:
     def done(self, live: LiveSet, stretch: int, now: float) -> None:
         """Record that a probe started, and schedule the next one `stretch` periods later."""
         self._pass.pop()
-        if self._due is not None:
-            self._due = max(self._due + stretch * self._period, now)
+        self._due = max(self._due + stretch * self._period, now)
 
     def resume(self, live: LiveSet, begun: float) -> None:
         """Schedule the next probe at most one period after the acked probe that started at `begun`."""
-        if self._due is not None:
-            self._due = min(self._due, begun + self._period)
+        self._due = min(self._due, begun + self._period)
