@@ -25,6 +25,7 @@ from sims.scorecard.commit import play_commit
 from sims.scorecard.play import list_cases, play_cases
 from sims.scorecard.reasons import Reason, Subject, load_reasons
 from sims.scorecard.report import describe, describe_calibration, describe_small_steps, tabulate
+from sims.scorecard.retired import load_retired
 from sims.scorecard.rounds import play_and_confirm
 from sims.scorecard.scores import Scores, cluster_of, load_baselines, load_scores, newest_release, save_scores
 from sims.scorecard.verdicts import find_differences, find_missing_rows, find_newer_clusters, find_small_steps
@@ -47,7 +48,7 @@ TRIALS = 200
     "--against",
     multiple=True,
     metavar="RELEASE|FILE",
-    help="Compare with this baseline or saved run, instead of all baselines. Repeatable.",
+    help="Compare with this release or saved run, instead of the stored baselines. Repeatable.",
 )
 @click.option(
     "--load",
@@ -95,7 +96,10 @@ def main(  # noqa: PLR0913  (one per option)
     try:
         stored = load_baselines()
         reasons = load_reasons(stored)
-        baselines = {name: _find_baseline(name, stored) for name in against or stored}
+        baselines = {}
+        for name in against or stored:
+            baselines[name], earlier_reasons = _find_baseline(name, stored)
+            reasons |= earlier_reasons
         if calibrate:
             for name in against or [newest_release(stored)]:
                 _calibrate(name, baselines[name], clusters)
@@ -116,12 +120,18 @@ def main(  # noqa: PLR0913  (one per option)
     sys.exit(0 if _report(scores, baselines, reasons) else 1)
 
 
-def _find_baseline(name: str, stored: Mapping[str, Scores]) -> Scores:
+def _find_baseline(name: str, stored: Mapping[str, Scores]) -> tuple[Scores, dict[Subject, Reason]]:
+    """Return a baseline, and its reasons if the checkout no longer has them."""
     if name in stored:
-        return stored[name]
-    if not Path(name).is_file():
-        raise ValueError(f"cannot find the baseline {name!r}; name a saved run or one of {', '.join(stored)}")
-    return load_scores(Path(name))
+        return stored[name], {}
+    if Path(name).is_file():
+        return load_scores(Path(name)), {}
+    if retired := load_retired(name):
+        return retired
+    raise ValueError(
+        f"cannot find the baseline {name!r}; name a saved run or one of {', '.join(stored)}, "
+        "or for another release since 0.4.0, use a checkout with git's whole history"
+    )
 
 
 def _merge_runs(paths: Sequence[Path], clusters: Sequence[str]) -> Scores:

@@ -47,7 +47,7 @@ class Cluster:
     seeds: int = 2
     """Random seeds per round."""
     too_old: tuple[str, ...] = ()
-    """The releases that lack its API. Its first recording is then a baseline, named after the cluster."""
+    """The releases that lack its API. If the anchor does, a baseline named after the cluster replaces it."""
 
     reruns: Sequence[Sequence[Situation]] = ()
     """Further simulations per seed. Each has a start, and repeats situations whose times vary much."""

@@ -1,7 +1,8 @@
 """The scorecard: its calibration on the stored baselines, its reasons, and that its meter sees faults."""
 
+from copy import deepcopy
 from dataclasses import replace
-from functools import partial
+from functools import cache, partial
 from itertools import combinations
 from statistics import fmean, pstdev
 
@@ -22,6 +23,7 @@ from sims.scorecard.figures import FIGURES, TOLERANCES, is_small_step, significa
 from sims.scorecard.meter import Meter
 from sims.scorecard.play import list_cases, play
 from sims.scorecard.reasons import Reason, Subject, load_reasons
+from sims.scorecard.retired import load_retired
 from sims.scorecard.rounds import ROUNDS_TO_FAIL, play_and_confirm
 from sims.scorecard.scores import (
     BASELINES,
@@ -34,13 +36,28 @@ from sims.scorecard.scores import (
 from sims.scorecard.shift import deviations, standard_score
 from sims.scorecard.verdicts import find_differences, find_missing_rows
 from sims.scorecard.world import GROUP, TOPIC, Setup
-from tests.support.releases import SINCE_0_4, Release
+from tests.support.releases import COMMITS, SINCE_0_4, Release
 
 STORED = load_baselines()
 NEWEST = newest_release(STORED)
+ANCHOR = "0.7.0"
 REASON = (
-    '[[reason]]\nrelease = "0.4.0"\nrow = "lan3 add_one"\nfigure = "bytes"\nceiling = 9\nwhy = "Pings."\n'
+    '[[reason]]\nrelease = "0.7.0"\nrow = "lan3 add_one"\nfigure = "bytes"\nceiling = 9\nwhy = "Pings."\n'
 )
+
+
+@cache
+def retired(name):
+    """Return a baseline from git. Those of 0.5.0 and 0.8.0 have real regressions for the verdicts to find."""
+    Release.from_git(COMMITS[-1])  # skips without git history
+    scores, _reasons = load_retired(name)
+    return scores
+
+
+@pytest.fixture
+def run_of_0_5(tmp_path):
+    save_scores(retired("0.5.0"), tmp_path / "0.5.0.json")
+    return tmp_path / "0.5.0.json"
 
 
 def failing_rows(scores, baseline, reasons=()):
@@ -62,9 +79,9 @@ def count_plays(name, row):
     return 1 + sum(row == f"{name} {situation.__name__}" for situation in reruns)
 
 
-def test_every_release_has_every_row():
-    assert len(STORED.keys() - CLUSTERS.keys()) == len(SINCE_0_4)
-    assert STORED.keys() & CLUSTERS.keys() == {name for name in CLUSTERS if CLUSTERS[name].too_old}
+def test_anchor_and_last_release_have_every_row():
+    assert [name for name in STORED if name not in CLUSTERS] == [ANCHOR, f"0.{len(COMMITS)}.0"]
+    assert STORED.keys() & CLUSTERS.keys() == {name for name in CLUSTERS if ANCHOR in CLUSTERS[name].too_old}
     for release, baseline in STORED.items():
         assert baseline.keys() == {row for name in clusters_in(release) for row in rows_of(name)}
 
@@ -80,7 +97,7 @@ def test_newest_release_has_six_rounds_of_every_figure():
 def test_baselines_are_in_the_order_of_their_releases(tmp_path, monkeypatch):
     names = ["0.9.0", "0.10.0", "hosted5"]
     for name in names:
-        (tmp_path / f"{name}.json").symlink_to(BASELINES / "hosted5.json")
+        (tmp_path / f"{name}.json").symlink_to(BASELINES / f"{ANCHOR}.json")
     monkeypatch.setattr("sims.scorecard.scores.BASELINES", tmp_path)
     assert list(load_baselines()) == names
 
@@ -122,7 +139,11 @@ def test_command_calibrates_named_clusters():
     result = invoke("--calibrate", "faults3")
     assert result.exit_code == 0
     assert f"{NEWEST}: a loss of 50% usually passes in 0 of 2 latencies" in result.output
-    assert "cannot calibrate cluster lan3" in invoke("--calibrate", "lan3", "--against", "hosted5").output
+
+
+def test_calibration_refuses_a_cluster_that_the_baseline_lacks(run_of_0_5):
+    result = invoke("--calibrate", "hosted5", "--against", run_of_0_5)
+    assert "cannot calibrate cluster hosted5" in result.output
 
 
 def replay(release, first_round, baseline):
@@ -131,7 +152,7 @@ def replay(release, first_round, baseline):
     def play_stored(clusters, numbers):
         rounds = [(first_round + number) % ROUNDS for number in numbers]
         return {
-            row: select_rounds(STORED[release][row], rounds) for name in clusters for row in rows_of(name)
+            row: select_rounds(retired(release)[row], rounds) for name in clusters for row in rows_of(name)
         }
 
     return play_and_confirm(play_stored, clusters_in(release), 1, {"old": baseline}, {})
@@ -144,22 +165,22 @@ def test_each_round_of_0_8_fails_against_0_7_after_a_blip():
 
 
 def test_0_8_fails_against_0_7_only_where_it_learns_from_an_earlier_fault():
-    rows = {row: STORED["0.8.0"][row] for name in SEQUENCES for row in rows_of(name)}
+    rows = {row: retired("0.8.0")[row] for name in SEQUENCES for row in rows_of(name)}
     passing = rows.keys() - failing_rows(rows, STORED["0.7.0"])
     assert passing == {"faults8 lose_one", "uploads6 delay_grows"}
 
 
 def test_each_round_of_0_5_fails_against_0_4():
     for number in range(ROUNDS):
-        rows = failing_rows(replay("0.5.0", number, STORED["0.4.0"]), STORED["0.4.0"])
+        rows = failing_rows(replay("0.5.0", number, retired("0.4.0")), retired("0.4.0"))
         assert rows > {"job6 rolling_restart", "routed6 requests_during_restart"}, number
 
 
 def test_only_failing_clusters_play_more_rounds():
-    scores = replay("0.5.0", 0, STORED["0.4.0"])
+    scores = replay("0.5.0", 0, retired("0.4.0"))
     for name, rounds in (("lan3", 1), ("job6", ROUNDS_TO_FAIL)):
         row = f"{name} add_one"
-        assert len(scores[row]["bytes"]) * ROUNDS == len(STORED["0.5.0"][row]["bytes"]) * rounds
+        assert len(scores[row]["bytes"]) * ROUNDS == len(retired("0.5.0")[row]["bytes"]) * rounds
 
 
 def test_erratic_fault_does_not_hide_in_its_variance():
@@ -247,7 +268,7 @@ def test_reason_excuses_only_its_subject_up_to_its_ceiling(figure, better, ceili
 @pytest.mark.parametrize(
     ("old", "new", "message"),
     [
-        ("0.4.0", "0.3.0", "no baseline has"),
+        ("0.7.0", "0.3.0", "no baseline has"),
         ("add_one", "add_two", "no baseline has"),
         ("bytes", "bits", "no baseline has"),
         ("ceiling = 9", "", "incomplete"),
@@ -264,17 +285,31 @@ def test_invalid_reason_is_rejected(old, new, message, tmp_path):
         load_reasons(STORED, path)
 
 
-def test_command_compares_with_all_baselines_by_default():
-    arguments = ("job6", "--load", BASELINES / "0.5.0.json")
-    result = invoke(*arguments)
+def test_command_compares_with_all_baselines_by_default(run_of_0_5):
+    result = invoke("job6", "--load", run_of_0_5)
     assert result.exit_code == 1
-    assert "WORSE than 0.4.0: job6 rolling_restart, idle" in result.output
-    assert invoke(*arguments, "--against", "0.5.0").exit_code == 0
+    for release in (ANCHOR, NEWEST):
+        assert f"WORSE than {release}: job6 rolling_restart, idle" in result.output
+    assert invoke("job6", "--load", run_of_0_5, "--against", "0.5.0").exit_code == 0
 
 
-def test_row_missing_from_either_side_fails(tmp_path):
-    whole, part = BASELINES / "0.5.0.json", tmp_path / "part.json"
-    save_scores({row: STORED["0.5.0"][row] for row in rows_of("job6")[1:]}, part)
+@pytest.mark.parametrize("name", ["0.4.0", "0.5.0", "0.6.0", "0.8.0", "0.9.0", "hosted5"])
+def test_retired_baseline_still_excuses_its_accepted_losses(name):
+    """Release 0.10.0 passed against each of them, with the reasons of that time."""
+    assert retired(name)
+    run = BASELINES / "0.10.0.json"
+    result = invoke("--load", run, "--against", name)
+    assert result.exit_code == 0
+    assert f"rows against {name}: 0 worse without a reason" in result.output
+
+
+def test_last_release_passes_against_the_anchor():
+    assert invoke("--load", BASELINES / f"{NEWEST}.json").exit_code == 0
+
+
+def test_row_missing_from_either_side_fails(run_of_0_5, tmp_path):
+    whole, part = run_of_0_5, tmp_path / "part.json"
+    save_scores({row: retired("0.5.0")[row] for row in rows_of("job6")[1:]}, part)
     for run, baseline, side in ((whole, part, "the baseline"), (part, whole, "this run")):
         result = invoke("job6", "--load", run, "--against", baseline)
         assert result.exit_code == 1
@@ -295,15 +330,17 @@ def test_run_from_before_the_quantiles_and_sequences_compares_both_ways(tmp_path
 
 
 def test_cluster_that_releases_cannot_play_is_compared_with_its_first_recording(tmp_path):
-    assert not list(find_missing_rows(STORED["0.6.0"] | STORED["hosted5"], STORED))
-    row, scores = "hosted5 kill_beside_flood", load_scores(BASELINES / "hosted5.json")
+    baselines = {name: retired(name) for name in ("0.6.0", "hosted5")}
+    assert not list(find_missing_rows(baselines["0.6.0"] | baselines["hosted5"], baselines))
+    row, scores = "hosted5 kill_beside_flood", deepcopy(baselines["hosted5"])
     scores[row]["idle"] = [seconds + 0.2 for seconds in scores[row]["idle"]]
     save_scores(scores, tmp_path / "run.json")
-    assert f"WORSE than hosted5: {row}, idle" in invoke("--load", tmp_path / "run.json").output
+    result = invoke("--load", tmp_path / "run.json", "--against", "hosted5")
+    assert f"WORSE than hosted5: {row}, idle" in result.output
 
 
 def test_later_file_replaces_whole_clusters(tmp_path):
-    figures, old, new = STORED["0.5.0"]["job6 add_one"], tmp_path / "old", tmp_path / "new"
+    figures, old, new = retired("0.5.0")["job6 add_one"], tmp_path / "old", tmp_path / "new"
     save_scores({"lan3 kept": figures, "job6 removed": figures}, old)
     save_scores({"job6 added": figures}, new)
     invoke("--load", old, "--load", new, "--save", old)
@@ -408,13 +445,14 @@ def test_ack_timeout_has_settled_before_the_uploads(monkeypatch):
 @pytest.mark.harness
 @pytest.mark.parametrize(
     ("release", "commit", "cluster"),
-    [("0.4.0", SINCE_0_4[0], "routed6"), ("0.4.0", SINCE_0_4[0], "faults3"), (NEWEST, SINCE_0_4[-1], "job6")],
+    [("0.4.0", SINCE_0_4[0], "routed6"), (ANCHOR, "997d9da", "faults3"), (NEWEST, COMMITS[-1], "job6")],
 )
 def test_release_reproduces_its_baseline(release, commit, cluster):
     """Fails if the scorecard uses a newer API, or if its application has changed since the recording."""
     Release.from_git(commit)  # skips without git history
+    baseline = STORED.get(release) or retired(release)
     scores = play_commit(commit, list_cases([cluster], 1, range(1))[:1])
     for row in rows_of(cluster):
-        for figure, values in STORED[release][row].items():
+        for figure, values in baseline[row].items():
             played = scores[row][figure]
             assert played == values[: len(played)], (row, figure)
