@@ -1,7 +1,7 @@
-"""Search for bugs until BUDGET is spent, such as 20m or 1h30m. The searches take turns.
+"""Search for bugs until BUDGET is spent, such as 20m or 1h30m.
 
-Prints a command that reproduces each finding, and then exits with status 1. CONTRIBUTING.md says what a
-finding means.
+The searches take turns of about half a minute, and the last 15 s are kept for cleaning up. Prints a command
+that reproduces each finding, and then exits with status 1. CONTRIBUTING.md says what a finding means.
 """
 
 from __future__ import annotations
@@ -37,23 +37,23 @@ class Report:
 
     def add(self, turn: Turn) -> None:
         findings = turn.findings()
+        after = f"after {turn.seconds:.0f} s"
         if findings:
-            outcome = "FAILED"
+            click.echo(f"{turn.name}: FAILED {after}")
         elif turn.is_cut_off:
-            outcome = "cut off"
-        else:
-            outcome = "passed"
-        click.echo(f"{turn.name}: {outcome} after {turn.seconds:.0f} s")
-        if turn.is_cut_off:
             # Hypothesis reports a failure only after it has shrunk the example.
-            click.echo(f"  to finish it: {turn.command}")
+            click.echo(f"{turn.name}: cut off {after}\n  to run it to its end: {turn.command}")
+            turn.remove_log()
+        elif turn.is_inconclusive:
+            click.echo(f"{turn.name}: inconclusive {after}, perhaps on a busy machine\n  log: {turn.log}")
         else:
+            click.echo(f"{turn.name}: passed {after}")
+            turn.remove_log()
+        if not (turn.is_cut_off or turn.is_inconclusive):
             self.completed[turn.name] += 1
         for failure, command in findings.items():
             self.findings.append(f"{turn.name}: {failure}\n  log: {turn.log}\n  to reproduce it: {command}")
             click.echo(self.findings[-1])
-        if not findings:
-            turn.remove_log()
 
     def summarise(self, names: Sequence[str], seconds: float) -> None:
         turns = ", ".join(f"{name} {self.completed[name]}" for name in names)
@@ -74,16 +74,20 @@ def _parse_budget(_context: click.Context, _parameter: click.Parameter, text: st
     return seconds
 
 
-@click.command(help=__doc__, epilog=f"Searches: {', '.join(SEARCHES)}.")
+@click.command(help=__doc__, epilog="\b\nSearches:\n  " + "\n  ".join(SEARCHES))
 @click.argument("budget", default="20m", callback=_parse_budget)
 @click.option(
-    "--only", multiple=True, type=click.Choice(list(SEARCHES)), metavar="SEARCH", help="Run only these."
+    "--only",
+    multiple=True,
+    type=click.Choice(list(SEARCHES)),
+    metavar="SEARCH",
+    help="Run only this search. Repeatable.",
 )
 @click.option("--seed", type=int, help="Determines the seed of every turn.  [default: random]")
 @click.option(
     "--rounds",
     type=click.IntRange(1),
-    help="Stop after this many turns of each search, and fail if the budget ends first.",
+    help="Stop after this many turns of each search, and fail if one is cut off or inconclusive.",
 )
 @click.option(
     "--jobs",
@@ -104,9 +108,14 @@ def main(budget: float, only: tuple[str, ...], seed: int | None, rounds: int | N
     for turn in _take_turns(_start_turns(names, seed, rounds), jobs, stop_at):
         report.add(turn)
     report.summarise(names, time.monotonic() - began)
-    if rounds and report.completed.total() < rounds * len(names):
-        raise click.ClickException(f"cannot finish {counted(rounds, 'round')} in time; raise the budget")
-    sys.exit(1 if report.findings else 0)
+    if report.findings:
+        sys.exit(1)
+    required = rounds * len(names) if rounds else 1
+    if report.completed.total() < required:
+        raise click.ClickException(
+            f"cannot complete {counted(required, 'turn')}; "
+            "unless you have interrupted the search, raise the budget or use an idle machine"
+        )
 
 
 def _select(only: Sequence[str]) -> list[str]:

@@ -1,4 +1,4 @@
-"""The random searches, each as a command that a seed determines, and that takes about half a minute.
+"""The random searches, each as a command that a seed determines, and that usually takes half a minute.
 
 Every command uses one process. Hypothesis draws constants from the imported modules, so its examples repeat
 only if the same tests run in the same order.
@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 import shlex
-import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -33,18 +32,16 @@ class Command:
     variables: Mapping[str, str] = field(default_factory=dict)
 
     def __str__(self) -> str:
-        # The search may run in an environment of tox, which is not in the user's path.
-        python = Path(sys.executable)
-        if python.is_relative_to(ROOT):
-            python = python.relative_to(ROOT)
+        # Not this interpreter's path: the gate deletes its environments, and another checkout has none.
         assignments = [f"{name}={shlex.quote(value)}" for name, value in self.variables.items()]
-        return " ".join([*assignments, shlex.join([str(python), "-m", *self.arguments])])
+        return " ".join([*assignments, shlex.join(["python", "-m", *self.arguments])])
 
 
 class Search:
     """Turns a seed into a command, and that command's output into findings."""
 
-    harmless_statuses: Sequence[int] = (0,)
+    passing_statuses: Sequence[int] = (0,)
+    inconclusive_statuses: Sequence[int] = ()
 
     def command(self, seed: int) -> Command:
         raise NotImplementedError
@@ -83,7 +80,7 @@ class Tests(Search):
     variables: Mapping[str, str]
     """Their values may contain `{seed}`."""
     marks: str = "not harness"
-    harmless_statuses = (0, NO_TESTS_COLLECTED)
+    passing_statuses = (0, NO_TESTS_COLLECTED)
 
     def command(self, seed: int) -> Command:
         variables = {name: value.format(seed=seed) for name, value in self.variables.items()}
@@ -102,9 +99,9 @@ class Tests(Search):
 
 
 class Histories(Search):
-    """Records one history of real processes. One that is inconclusive shows only that the machine is busy."""
+    """Records one history of real processes."""
 
-    harmless_statuses = (0, INCONCLUSIVE)
+    inconclusive_statuses = (INCONCLUSIVE,)
 
     def command(self, seed: int) -> Command:
         (kind,) = Random(seed).choices([[], ["--mixed"], ["--graceful"]], weights=[6, 3, 1])
@@ -116,7 +113,8 @@ class Histories(Search):
         violation = re.search(pattern, output, re.MULTILINE | re.DOTALL)
         if violation is None:
             return {}
-        return {violation[1]: Command(["sims.nemesis", "check", violation[2]])}
+        failure = f"{violation[1]}\n  to record another: {self.command(seed)}"
+        return {failure: Command(["sims.nemesis", "check", violation[2]])}
 
     def missing_requirement(self) -> str | None:
         return missing_requirement()

@@ -7,7 +7,6 @@ import signal
 import subprocess
 import sys
 from importlib import import_module
-from pathlib import Path
 
 import click
 import pytest
@@ -35,7 +34,7 @@ if behaviour in ("waits", "finds-and-waits", "deaf"):
         time.sleep(600)
     except KeyboardInterrupt:
         print("seed 1: interrupted")
-sys.exit({"passes": 0, "crashes": 5}.get(behaviour, 1))
+sys.exit({"passes": 0, "crashes": 5, "doubts": 3}.get(behaviour, 1))
 """
 PROPERTY = """
 from hypothesis import given, settings, strategies as st
@@ -79,8 +78,7 @@ def interrupt_once_started(folder, monkeypatch):
 def reproduce(output, folder):
     """Run the last printed command in a shell."""
     command = re.findall(r"to reproduce it: (.*)", output)[-1]
-    if Path(sys.executable).is_relative_to(ROOT):
-        command = command.replace(str(Path(sys.executable).relative_to(ROOT)), shlex.quote(sys.executable), 1)
+    command = command.replace("python -m", f"{shlex.quote(sys.executable)} -m", 1)
     return subprocess.run(["sh", "-c", command], cwd=folder, capture_output=True, text=True, check=False)
 
 
@@ -117,16 +115,21 @@ def test_crash_is_a_finding(run, tmp_path):
     assert reproduce(result.output, tmp_path).returncode == 5
 
 
-def test_budget_ends_the_search_without_a_finding(run):
+def test_budget_cuts_off_a_turn_and_a_search_without_any_result_fails(run):
     result = run(["waits"], "1s")
-    assert result.exit_code == 0
-    assert "waits: cut off" in result.output
-
-
-def test_rounds_that_do_not_fit_the_budget_fail(run):
-    result = run(["waits"], "1s", "--rounds", "1")
     assert result.exit_code == 1
-    assert "cannot finish 1 round in time" in result.output
+    assert "waits: cut off" in result.output
+    assert "0 findings" in result.output
+    assert "cannot complete 1 turn" in result.output
+
+
+def test_inconclusive_turn_is_no_finding_but_leaves_its_round_incomplete(run, tmp_path, monkeypatch):
+    monkeypatch.setattr(SeedRange, "inconclusive_statuses", (3,))
+    result = run(["passes", "doubts"], "--rounds", "1")
+    assert result.exit_code == 1
+    assert "0 findings in 1 turn" in result.output
+    assert "cannot complete 2 turns" in result.output
+    assert (tmp_path / re.search(r"inconclusive .*\n  log: (.*)", result.output)[1]).exists()
 
 
 def test_turn_that_is_cut_off_reports_only_its_earlier_findings(run, tmp_path, monkeypatch):
@@ -140,7 +143,7 @@ def test_turn_that_is_cut_off_reports_only_its_earlier_findings(run, tmp_path, m
 def test_turn_that_ignores_the_interruption_is_killed(run, tmp_path, monkeypatch):
     interrupt_once_started(tmp_path, monkeypatch)
     monkeypatch.setattr(turn, "GRACE", 0.2)
-    assert run(["deaf"], "--jobs", "1").exit_code == 0
+    assert "deaf: cut off" in run(["deaf"], "--jobs", "1").output
     with pytest.raises(ProcessLookupError):
         os.kill(int((tmp_path / "pid").read_text()), 0)
 
@@ -149,7 +152,7 @@ def test_hang_is_a_finding(run, monkeypatch):
     monkeypatch.setattr(turn, "HANG", 0.5)
     result = run(["waits"], "--rounds", "1")
     assert result.exit_code == 1
-    assert "did not end within 0.5 s" in result.output
+    assert "printed nothing for 0.5 s" in result.output
 
 
 def test_hypothesis_draws_the_same_example_again(run, tmp_path):

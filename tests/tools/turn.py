@@ -11,8 +11,8 @@ from contextlib import suppress
 
 from tests.tools.searches import OUTPUT, ROOT, Command, Search
 
-HANG = 1800
-"""Seconds after which a turn is a finding, because it should take about half a minute."""
+HANG = 900
+"""Seconds without output after which a turn is a finding. Each command reports its tests or its progress."""
 GRACE = 15
 """Seconds in which an interrupted turn may remove its processes and network namespaces."""
 
@@ -30,6 +30,8 @@ class Turn:
         self._interrupted_at: float | None = None
         self._output_until_interruption = ""
         self._has_hung = False
+        self._log_size = 0
+        self._log_grew_at = self._began
         (ROOT / OUTPUT).mkdir(parents=True, exist_ok=True)
         with (ROOT / self.log).open("wb") as log:
             self._process = subprocess.Popen(
@@ -50,12 +52,16 @@ class Turn:
     def is_cut_off(self) -> bool:
         return self._interrupted_at is not None
 
+    @property
+    def is_inconclusive(self) -> bool:
+        return self._process.returncode in self._search.inconclusive_statuses
+
     def poll(self) -> bool:
         """Return whether the turn has ended. Interrupts it if it hangs, and kills it if it ignores that."""
         if self._process.poll() is not None:
             return True
         if self._interrupted_at is None:
-            if self.seconds > HANG:
+            if self._seconds_without_output() > HANG:
                 self._has_hung = True
                 self.interrupt()
         elif time.monotonic() > self._interrupted_at + GRACE:
@@ -76,15 +82,22 @@ class Turn:
         output = self._output_until_interruption if self.is_cut_off else self._read_log()
         findings = self._search.read_findings(output, self._seed)
         status = self._process.returncode
-        has_failed = not self.is_cut_off and status not in self._search.harmless_statuses
+        has_verdict = not (self.is_cut_off or self.is_inconclusive)
+        has_failed = has_verdict and status not in self._search.passing_statuses
         if self._has_hung:
-            findings[f"did not end within {HANG:g} s"] = self.command
+            findings[f"printed nothing for {HANG:g} s"] = self.command
         elif has_failed and not findings:
             findings[f"exited with status {status}"] = self.command
         return findings
 
     def remove_log(self) -> None:
         (ROOT / self.log).unlink(missing_ok=True)
+
+    def _seconds_without_output(self) -> float:
+        size = (ROOT / self.log).stat().st_size
+        if size > self._log_size:
+            self._log_size, self._log_grew_at = size, time.monotonic()
+        return time.monotonic() - self._log_grew_at
 
     def _read_log(self) -> str:
         return (ROOT / self.log).read_text("utf-8", errors="replace")
