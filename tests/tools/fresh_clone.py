@@ -18,7 +18,7 @@ import click
 CI_MINUTES = 40
 README_MINUTES = 5
 USER = "nobody"
-INHERITED_SETTINGS = ("PYTHON", "VIRTUAL_ENV", "TOX_", "GOSSIPGROUPS_", "HYPOTHESIS_")
+INHERITED_SETTINGS = ("PYTHON", "VIRTUAL_ENV", "TOX", "GOSSIPGROUPS_", "HYPOTHESIS_")
 """Prefixes of the variables that lead back to the checkout or its environment, or change the tests."""
 
 
@@ -29,9 +29,10 @@ def main() -> None:
 
 @main.command()
 def ci() -> None:
-    """Run .ci/run."""
+    """Run .ci/run, without skipping a missing version of Python."""
+    environment = _environment() | {"TOX_OVERRIDE": "tox.skip_missing_interpreters=false"}
     with _clone() as clone:
-        _run(".ci/run", CI_MINUTES, cwd=clone, env=_environment())
+        _run(".ci/run", CI_MINUTES, cwd=clone, env=environment)
 
 
 @main.command()

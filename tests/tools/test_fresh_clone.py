@@ -30,9 +30,9 @@ def test_clone_has_only_what_is_committed():
 
 
 def test_settings_of_the_caller_do_not_reach_the_clone(monkeypatch):
-    for name in ("GOSSIPGROUPS_SEED_SHIFT", "HYPOTHESIS_PROFILE", "PYTHONPATH", "PYTHONHASHSEED"):
+    for name in ("GOSSIPGROUPS_SEED_SHIFT", "TOXENV", "PYTHONPATH", "PYTHONHASHSEED"):
         monkeypatch.setenv(name, "7")
-    commit_ci('test "$GOSSIPGROUPS_SEED_SHIFT$HYPOTHESIS_PROFILE$PYTHONPATH-$PYTHONHASHSEED" = -7')
+    commit_ci('test "$GOSSIPGROUPS_SEED_SHIFT$TOXENV$PYTHONPATH-$PYTHONHASHSEED" = -7')
     assert invoke("ci").exit_code == 0
 
 

@@ -71,6 +71,6 @@ def test_stage_runs_alone_without_uncommitted_changes(gate):
 
 
 def test_unknown_stage_is_refused(gate):
-    result = gate("secnd")
+    result = gate("first,secnd")
     assert result.returncode == 2
     assert "no stage 'secnd'; name one of: first second" in result.stderr
