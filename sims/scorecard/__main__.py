@@ -129,8 +129,8 @@ def _find_baseline(name: str, stored: Mapping[str, Scores]) -> tuple[Scores, dic
     if retired := load_retired(name):
         return retired
     raise ValueError(
-        f"cannot find the baseline {name!r}; name a saved run or one of {', '.join(stored)}, "
-        "or for another release since 0.4.0, use a checkout with git's whole history"
+        f"cannot find the baseline {name!r}; name a saved run, one of {', '.join(stored)}, "
+        "or the full version of another release since 0.4.0, which needs git's whole history"
     )
 
 
