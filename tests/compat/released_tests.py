@@ -30,6 +30,8 @@ Empty this table after a release, whose own version of each test then runs.
 def passes(commit):
     with TemporaryDirectory() as name:
         folder = Path(name)
+        # Some of these tests extract earlier releases from git.
+        subprocess.run(["git", "clone", "--quiet", "--shared", "--no-checkout", ROOT, folder], check=True)
         extract(commit, folder, "tests", "examples", "sims", "docs", "pyproject.toml")
         (folder / "gossipgroups").symlink_to(ROOT / "gossipgroups")
         skipped = [
