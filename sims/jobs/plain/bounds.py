@@ -112,5 +112,6 @@ def collateral(case: Case) -> int:
 
 
 def retries(case: Case, fault: Fault) -> float:
-    """How often a poisoned shard may start."""
-    return len(case.hosts) * (1 + RETRY_STEPS + fault.duration // MAX_RETRY) + fault.times
+    """How often a poisoned shard may start. A long run between two faults resets its backoff."""
+    backoffs = fault.times if fault.up >= MAX_RETRY else 1
+    return len(case.hosts) * (1 + backoffs * RETRY_STEPS + fault.duration // MAX_RETRY) + fault.times

@@ -4,6 +4,7 @@ import asyncio
 import logging
 from collections import Counter
 from functools import partial
+from itertools import pairwise
 
 import pytest
 import trio
@@ -14,7 +15,7 @@ from gossipgroups.jobs.rules.listing import list_jobs
 from gossipgroups.jobs.rules.record import Claim
 from gossipgroups.jobs.runtime.calls import Offer
 from gossipgroups.jobs.runtime.writer import START_DELAY
-from tests.jobs.api.test_jobs import HOSTS, cluster, warnings_in  # noqa: F401 - a fixture
+from tests.jobs.api.test_jobs import HOSTS, SLOW, cluster, warnings_in  # noqa: F401 - a fixture
 
 # ruff: noqa: F811
 
@@ -63,6 +64,21 @@ async def test_retry_moves_only_the_shard_that_raised(cluster, autojump_clock, c
     assert len(cluster.starts) <= 12 + 1
     assert cluster.coordinators[failures[0]]._handle.job_counts["failures"] == 1
     assert count_containing(warnings_in(caplog), "raised KeyError in shard 5") == 1
+
+
+@pytest.mark.parametrize("run", [gg.run_in_one, partial(gg.run_shards, count=1)], ids=["single", "shards"])
+async def test_backoff_starts_again_after_a_run_of_a_minute(cluster, autojump_clock, run):
+    async def job(shard=None):
+        starts.append(trio.current_time())
+        await cluster.sleep({3: 59, 4: 61}.get(len(starts), 0))
+        raise OSError
+
+    starts = []
+    await cluster.start(
+        "a", partial(run, group_id="g", job=job, retry=True), wait=140, config=SLOW, seeds=None
+    )
+    intervals = [round(later - earlier) for earlier, later in pairwise(starts)]
+    assert intervals[:5] == [1, 2, 59 + 4, 61 + 1, 2]
 
 
 @pytest.mark.parametrize("cluster", ["asyncio"], indirect=True)

@@ -107,13 +107,13 @@ async def test_retries_back_off_and_end_with_the_removal_of_the_key(cluster, aut
         if key == "healthy":
             await cluster.work(host, key)
         times.append(trio.current_time())
-        await cluster.sleep(700 if len(times) == 9 else 0)
+        await cluster.sleep({9: 59, 10: 61}.get(len(times), 0))
         raise OSError
 
     times, keys = [], gg.KeySet(["healthy", "broken"], count=1)
-    await cluster.start("a", call(cluster, keys, job), wait=900, config=SLOW, seeds=None)
+    await cluster.start("a", call(cluster, keys, job), wait=400, config=SLOW, seeds=None)
     delays = [round(later - earlier) for earlier, later in pairwise(times)]
-    assert delays[:10] == [1, 2, 4, 8, 16, 32, 60, 60, 700 + 1, 2]
+    assert delays[:11] == [1, 2, 4, 8, 16, 32, 60, 60, 59 + 60, 61 + 1, 2]
     attempts = len(times)
     keys.replace(["healthy"])
     await trio.sleep(100)

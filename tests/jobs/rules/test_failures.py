@@ -87,3 +87,44 @@ def test_backoff_starts_again_after_ten_quiet_minutes(quiet, delay):
     failures = Failures()
     rest(failures, 0, 0)
     assert rest(failures, 0, 1 + quiet) == delay
+
+
+@pytest.mark.parametrize(("shard", "run_time", "delay"), [(0, 59, 2), (0, 60, 1), (1, 60, 2)])
+def test_backoff_starts_again_after_a_run_as_long_as_the_longest_delay(shard, run_time, delay):
+    failures = Failures()
+    rest(failures, 0, 0)
+    failures.note_run(shard, run_time)
+    assert rest(failures, 0, 100) == delay
+
+
+def test_long_run_ends_neither_a_current_delay_nor_a_series_of_penalties():
+    failures = Failures()
+    failures.delay(0, 0)
+    fail(failures, 0)
+    failures.note_run(0, 100)
+    failures.step([], 0.5)
+    assert failures.resting == 0b1
+    failures.step([], 100)
+    assert fail(failures, 100) == 4
+
+
+RUNS, WAITS = peer(SHARDS, running=0b1), peer(SHARDS, waiting=0b1)
+
+
+@pytest.mark.parametrize(
+    ("seen", "delay"),
+    [
+        pytest.param({10: RUNS, 40: RUNS, 70: WAITS}, 1, id="long run"),
+        pytest.param({10: RUNS, 69: WAITS}, 2, id="short run"),
+        pytest.param({10: WAITS, 90: WAITS}, 2, id="long wait"),
+        pytest.param({10: RUNS, 50: WAITS, 51: RUNS, 90: WAITS}, 2, id="crash loop"),
+        pytest.param({10: RUNS, 50: peer(SHARDS, b"other", running=0b1), 90: WAITS}, 2, id="two peers"),
+        pytest.param({10: peer(SHARDS, running=0b10), 90: WAITS}, 2, id="another shard"),
+    ],
+)
+def test_backoff_starts_again_after_a_long_run_on_a_peer(seen, delay):
+    failures = Failures()
+    rest(failures, 0, 0)
+    for now, other in seen.items():
+        failures.step([other], now)
+    assert rest(failures, 0, 100) == delay
