@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import errno
 import json
+import logging
 import os
 import signal
 import socket
 import stat
 import sys
+import tempfile
 import threading
 import time
 from collections.abc import Iterator
@@ -520,6 +522,115 @@ def test_open_is_idempotent(home: Path) -> None:
     shared.open()
     assert shared.listener is first is not None
     shared.close()
+
+
+# Removal of the socket's file.
+
+
+@pytest.fixture
+def frequent_checks(monkeypatch):
+    monkeypatch.setattr(admin_server, "DIRECTORY_SECONDS", 0.01)
+    monkeypatch.setattr(admin_server, "RETRY_SECONDS", 0.01)
+
+
+@pytest.mark.parametrize("removed", ["file", "directory"])
+async def test_removed_socket_returns_and_its_clients_are_still_served(frequent_checks, monkeypatch, removed):
+    monkeypatch.setattr(admin_server, "CLIENT_TIMEOUT", LIMIT)
+    async with open_coordinator("one", seeds=()), open_coordinator("two", seeds=()):
+        await eventually(list_sockets, "a socket")
+        (path,) = list_sockets()
+        async with await trio.open_unix_socket(path) as client:
+            await raw(path, b"\n")  # connections are accepted in order
+            if removed == "file":
+                path.unlink()
+            else:
+                path.parent.rename(path.parent.with_name("gone"))  # at once, or the socket may return first
+            await eventually(list_sockets, "a new socket")
+            await client.send_all(b'{"show": "coordinators"}\n')
+            assert b'"name": "one"' in b"".join([part async for part in client])
+        found, _ = await trio.to_thread.run_sync(find_nodes)
+        assert sorted(local_node.name for local_node in found) == ["one", "two"]
+    assert not list_sockets()
+
+
+async def test_socket_follows_the_directory_through_a_logout_and_a_login(frequent_checks, monkeypatch, home):
+    session = home.parent / "s"
+    session.mkdir(mode=0o700)
+    monkeypatch.setenv("XDG_RUNTIME_DIR", str(session))
+    monkeypatch.setattr(tempfile, "tempdir", str(home.parent))
+    async with open_coordinator("one", seeds=()):
+        await only_node()
+        session.rename(session.with_name("gone"))
+        fallback = (await only_node()).path
+        session.mkdir(mode=0o700)
+        assert (await only_node()).path.is_relative_to(session)
+        assert not fallback.exists()
+
+
+async def test_socket_is_touched_and_kept_while_the_application_uses_all_worker_threads(frequent_checks):
+    async with open_coordinator("one", seeds=(), isolation="task"):
+        path, limiter = (await only_node()).path, trio.to_thread.current_default_thread_limiter()
+        limiter.total_tokens = 1
+        async with limiter:
+            for _ in range(2):
+                os.utime(path, (0, 0))
+                await eventually(lambda: path.stat().st_mtime > 0, "a touch")
+            assert (await raw(path, b'{"show": "coordinators"}\n'))["rows"] == 1
+
+
+def test_socket_that_cannot_be_touched_is_kept(monkeypatch):
+    def refuse(path):
+        raise OSError(errno.EROFS, "Read-only file system")
+
+    with closing(LocalSocket()) as opened:
+        opened.open()
+        monkeypatch.setattr(os, "utime", refuse)
+        assert opened.touch()
+
+
+@pytest.mark.parametrize("fault", ["unsafe directory", "error that names the file"])
+async def test_lasting_obstacle_is_logged_once_and_outlived(
+    frequent_checks, monkeypatch, caplog, home, fault
+):
+    def count(local_socket, original=LocalSocket.open):
+        attempts.append(local_socket)
+        original(local_socket)
+
+    def refuse(path, mode):
+        raise OSError(errno.EPERM, "Operation not permitted", str(path))
+
+    attempts = []
+    caplog.set_level(logging.INFO, "gossipgroups")
+    async with open_coordinator("one", seeds=()):
+        path = (await only_node()).path
+        with monkeypatch.context() as patch:
+            patch.setattr(LocalSocket, "open", count)
+            if fault == "unsafe directory":
+                home.chmod(0o770)
+            else:
+                patch.setattr(os, "chmod", refuse)
+                path.unlink()
+            await eventually(lambda: len(attempts) > 3, "several attempts")
+            assert not list(home.glob("[0-9]*.sock"))
+        home.chmod(0o700)
+        await only_node()
+    assert sum("cannot query this process" in message for message in caplog.messages) == 1
+
+
+async def test_hung_check_does_not_delay_a_stop_or_leave_a_socket(frequent_checks, monkeypatch):
+    def hang(local_socket):
+        has_begun.set()
+        may_end.wait()
+        return False
+
+    has_begun, may_end = threading.Event(), threading.Event()
+    monkeypatch.setattr(LocalSocket, "touch", hang)
+    try:
+        async with open_coordinator("one", seeds=()):
+            await eventually(has_begun.is_set, "a check")
+        assert not list_sockets()
+    finally:
+        may_end.set()
 
 
 # Misbehaving clients.

@@ -75,6 +75,21 @@ class LocalSocket:
                 raise
             self.listener = listener
 
+    def touch(self) -> bool:
+        """Return whether commands can still find the open socket, and keep its file from looking unused.
+
+        A logout removes `XDG_RUNTIME_DIR` and a login restores it, so the per-user directory can change.
+        """
+        path = self._path
+        try:
+            if path is None or path.parent != trusted_directory() or not path.is_socket():
+                return False
+        except OSError:
+            return False
+        with contextlib.suppress(OSError):  # the socket works on a read-only file system too
+            os.utime(path)
+        return True
+
     def close(self) -> None:
         """Close the socket and remove its file."""
         with self._lock:
