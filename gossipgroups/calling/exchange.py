@@ -12,6 +12,7 @@ from gossipgroups.calling.health import Failure, describe_error, failure_of_stat
 from gossipgroups.calling.httpx_internals import url_at
 from gossipgroups.calling.outcomes import Call
 from gossipgroups.calling.sessions import SESSION_HEADER, find_session, prefix_of, remove_prefix
+from gossipgroups.calling.shortages import Shortage, find_shortage
 from gossipgroups.errors import CoordinatorClosed
 from gossipgroups.reactor.futures import Future
 
@@ -144,6 +145,9 @@ class Exchange:
         self.fail(error)
         if not self._is_transport_error(error) or self._was_cut_by_close(error):
             return False
+        belongs_to_member = self._is_pinned or self._destination.need.key is not None
+        if belongs_to_member and self._find_shortage(error) is not None:
+            return False  # any other request may still find an idle connection to another member
         self._last_error = error
         self._destination.tried.append(self.call.member)
         has_attempts = len(self._destination.tried) < ATTEMPTS
@@ -190,18 +194,23 @@ class Exchange:
             self._outcomes.record_cancellation(call, self._clock())
             return
         self.release()
+        # Not only transport errors show a shortage, because a first request also opens certificate files.
+        if (shortage := self._find_shortage(error)) is not None:
+            self._outcomes.report_shortage(shortage)
         if not self._is_transport_error(error):
             return
         reason = self._router.explain_loss(call) or describe_error(error)
         is_local = isinstance(error, http.PoolTimeout | http.LocalProtocolError | http.UnsupportedProtocol)
         if self._was_cut_by_close(error):
             reason, is_local = "its transport was closed, as happens when any of its clients closes", True
+        elif shortage is not None:
+            reason, is_local = shortage.reason, True
         if is_local:
             self._outcomes.disregard(call)
         else:
             self._outcomes.record_failure(call, Failure(reason, is_outage=True), self._clock())
         member = self._roster.describe(call.member)
-        error.args = (f"the call to {member} failed: {reason}; {self._advice_for(error)}",)
+        error.args = (f"the call to {member} failed: {reason}; {self._advice_for(error, shortage)}",)
 
     def finish(self) -> None:
         """End the call, because its response is closed."""
@@ -258,6 +267,9 @@ class Exchange:
         """An error from the source of an upload is the application's own."""
         return isinstance(error, self.http.TransportError) and not arose_in(self._request.stream, error)
 
+    def _find_shortage(self, error: BaseException) -> Shortage | None:
+        return find_shortage(error, self._callers_exception)
+
     def _was_cut_by_close(self, error: BaseException) -> bool:
         # An unsent request goes on, because it may belong to another client of the same transport.
         return self._is_closed and not self._is_unsent(error)
@@ -283,7 +295,10 @@ class Exchange:
         was_cut_off = isinstance(error, http.NetworkError | http.RemoteProtocolError | http.ConnectTimeout)
         return was_cut_off and self._is_repeatable
 
-    def _advice_for(self, error: BaseException) -> str:
+    def _advice_for(self, error: BaseException, shortage: Shortage | None) -> str:
+        if shortage is not None:
+            effect = "nothing was sent" if self._is_unsent(error) else "the request may have taken effect"
+            return f"{effect}; {shortage.advice}"
         if self._is_unsent(error):
             certificate = ", and its certificate" if self._request.url.scheme in ("https", "wss") else ""
             return f"nothing was sent; check that its server is reachable at that published port{certificate}"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from threading import RLock
+from weakref import WeakKeyDictionary
 
 from gossipgroups.calling.choice import (
     Member,
@@ -12,8 +13,13 @@ from gossipgroups.calling.choice import (
 from gossipgroups.calling.health import CANCELLED, Attempt, Failure
 from gossipgroups.calling.log import logger
 from gossipgroups.calling.roster import Roster
+from gossipgroups.calling.shortages import Shortage, ShortageLog
 from gossipgroups.reactor.futures import Future
 from gossipgroups.runtime.call_counts import Outcome
+from gossipgroups.runtime.handle import NodeHandle
+
+_shortage_logs: WeakKeyDictionary[NodeHandle, ShortageLog] = WeakKeyDictionary()
+"""The clients of a node share one, because a shortage affects them all, and there may be one per request."""
 
 
 @dataclass(eq=False, slots=True, kw_only=True)
@@ -98,6 +104,10 @@ class Outcomes:
     def disregard(self, call: Call) -> None:
         """Leave a call out of its member's health and counts, because it failed on the caller's side."""
         call.has_outcome = True
+
+    def report_shortage(self, shortage: Shortage) -> None:
+        """Warn that the caller lacks a resource, unless a client of this coordinator did so recently."""
+        _shortage_logs.setdefault(self._roster.handle, ShortageLog()).warn(shortage, self._roster.group)
 
     def count_cancellation(self, call: Call) -> None:
         """Count a cancelled call that says nothing about its member's health."""
