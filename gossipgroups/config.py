@@ -147,8 +147,8 @@ class Config:
     """
     reach_interval: float = 1.0
     """Mean interval between pings to a dead node, which let partitions heal. The live nodes share this work,
-    so that together they send one ping per interval. The interval is ten times as long if the node's port
-    was closed.
+    and each sends at most two pings per interval. If the dead nodes outnumber the live ones, only the latest
+    deaths therefore get the full rate. The interval is ten times as long if the node's port was closed.
     """
     leave_timeout: float = 2.0
     """Maximum wait at shutdown for peers to acknowledge the leave."""

@@ -3,10 +3,15 @@
 Each is pinged about once per `reach_interval` across the cluster, unless a live node has taken over the
 address. A node whose port was closed is still pinged at a tenth of that rate, because a rejecting firewall is
 indistinguishable from a closed port.
+
+A live node draws one dead node per interval, so the rate falls once the dead outnumber the live. After months
+of lost machines, a new partition would then heal slowly. Each node therefore sends a second ping, to one of
+the latest deaths. Diverting the first ping instead would slow the healing of an old partition.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from itertools import islice
 from math import inf
 
@@ -61,7 +66,7 @@ class DeadNodes:
         return [self._replica.nodes[node_id] for node_id in islice(reversed(self._silent), count)]
 
     def due(self, own: Address, now: float) -> list[Address]:
-        """Return at most one address to ping now. `own` is this node's."""
+        """Return at most two addresses to ping now. `own` is this node's."""
         if now < self.deadline:
             return []
         self.deadline = now + jittered(self._reach_interval, self._random)
@@ -76,12 +81,26 @@ class DeadNodes:
         drawn = self._random.random() * max(len(self._live), weight)
         if drawn >= weight:
             return []
-        candidates = self._silent if drawn < len(self._silent) else self._closed
+        candidates = list(self._silent if drawn < len(self._silent) else self._closed)
+        chosen = [candidates[self._random.randrange(len(candidates))]]
+        if weight > len(self._live):
+            chosen += self._draw_recent()
+        return self._addresses_of(dict.fromkeys(chosen), own)
+
+    def _draw_recent(self) -> list[NodeId]:
+        """Return at most one of the latest deaths, so that the live nodes together draw each of them once."""
+        position = self._random.randrange(max(1, len(self._live)))
+        return list(islice(reversed(self._silent), position, position + 1))
+
+    def _addresses_of(self, node_ids: Iterable[NodeId], own: Address) -> list[Address]:
+        """Return the addresses of dead nodes, and forget each node whose address a live one has taken."""
         nodes = self._replica.nodes
-        node_id = list(candidates)[self._random.randrange(len(candidates))]
-        address = nodes[node_id].address
-        is_taken_over = address == own or any(nodes[live].address == address for live in self._live.ids)
-        if is_taken_over:
-            del candidates[node_id]
-            return []
-        return [address]
+        addresses = []
+        for node_id in node_ids:
+            address = nodes[node_id].address
+            is_taken_over = address == own or any(nodes[live].address == address for live in self._live.ids)
+            if is_taken_over:
+                self.forget(node_id)
+            else:
+                addresses.append(address)
+        return addresses
