@@ -223,3 +223,58 @@ def test_observer_retries_under_its_other_keys():
     for expected in ([new.id], [new.id, old.id]):
         observer.ask((SEED,))
         assert sorted(quoted_key_id(datagram) for datagram, _ in observer.datagrams()) == sorted(expected)
+
+
+def exchange(node, observers, now):
+    """Run one round trip of all observers at once."""
+    for address, observer in observers.items():
+        for datagram, _ in observer.datagrams():
+            node.receive(datagram, address, now)
+    node.tick(now)
+    for datagram, address in node.datagrams(now):
+        observers[address].receive(datagram, now)
+
+
+def a_much_queried_seed(ring, monkeypatch):
+    """Return a seed that renews its cookies for each new sender."""
+    monkeypatch.setattr("gossipgroups.protocol.receiving.filter.MAX_UNKNOWN_SENDERS", 8)
+    node = a_seed(3, ring)
+    for number in range(9):
+        observe(node, Observer(a_seal(ring), random.Random(f"earlier {number}")))
+    return node
+
+
+@pytest.mark.parametrize("count", [2, 6])
+def test_overlapping_queries_succeed_although_each_renews_the_cookies(count, monkeypatch):
+    ring = KeyRing([Key(b"k" * 32)])
+    node = a_much_queried_seed(ring, monkeypatch)
+    observers = {
+        Address("192.0.2.9", 1 + n): Observer(a_seal(ring), random.Random(n + 9)) for n in range(count)
+    }
+    for observer in observers.values():
+        observer.ask((SEED,))
+    # Without any retry. In each round trip, at least one of them is accepted.
+    for round_trip in range(count + 4):
+        exchange(node, observers, 101.0 + 0.08 * round_trip)
+    assert [observer.is_complete for observer in observers.values()] == [True] * count
+
+
+def test_refusals_of_several_requests_and_their_replays_cause_one_new_request(monkeypatch):
+    ring = KeyRing([Key(b"k" * 32)])
+    node = a_much_queried_seed(ring, monkeypatch)
+    observer = Observer(a_seal(ring), random.Random(9))
+    observer.ask((SEED,))
+    exchange(node, {OBSERVER: observer}, 101.0)
+    requests = observer.datagrams()
+    observer.ask((SEED,))
+    requests += observer.datagrams()
+    observe(node, Observer(a_seal(ring), random.Random(10)))
+    refusals = []
+    for datagram, _ in requests:
+        assert node.receive(datagram, OBSERVER, 101.1) is not None
+        refusals += node.datagrams(101.1)
+    new_requests = []
+    for datagram, _ in 2 * refusals:
+        observer.receive(datagram, 101.2)
+        new_requests += observer.datagrams()
+    assert (len(refusals), len(new_requests)) == (2, 1)
