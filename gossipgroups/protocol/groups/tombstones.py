@@ -10,9 +10,12 @@ Tombstones are excluded from the digest and from the initial state transfer, so 
 not slow a restart. A peer that sends a stale register gets the tombstone in reply (`Reconciler.correct`).
 
 A tombstone expires `forget_after` seconds after its creation. It is transmitted with its age, which needs no
-synchronised clocks, so that forwarding neither extends its life nor restores it after expiry. Only the latest
-`MAX_DEAD_NODES` node tombstones are kept. If an older node is resurrected, the failure detector declares it
-dead again. Group tombstones cannot be capped, because nothing would delete a resurrected group again.
+synchronised clocks, so that forwarding neither extends its life nor restores it after expiry. An expired
+tombstone is accepted only if it replaces a stored register, and then starts a new life.
+
+Only the latest `MAX_DEAD_NODES` node tombstones are kept. If an older node is resurrected, the failure
+detector declares it dead again. Group tombstones cannot be capped, because nothing would delete a resurrected
+group again.
 """
 
 from __future__ import annotations
@@ -84,6 +87,10 @@ class Tombstones:
         """Record a merged register. If it is a tombstone, `age` is its age in seconds."""
         if old is not None:
             self.drop(old)
+            if age >= self._forget_after:
+                # The peer has a higher `forget_after`. If its correction expired at once, this node would
+                # write or accept the outdated register again, and be corrected again, without end.
+                age = 0.0
         self._classify([new], now, age)
         was = old.status.live if isinstance(old, NodeRegister) else None
         if not isinstance(new, NodeRegister) or new.status.live != was:

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from gossipgroups.config import Config
 from gossipgroups.protocol.convergence.operations import Done
 from gossipgroups.protocol.groups import tombstones
 from gossipgroups.protocol.groups.epochs import epoch_of, exists
@@ -94,6 +95,44 @@ def test_create_overrides_deletion_unknown_to_creator() -> None:
     number = wire.submit(joiner, Create("old-3"))
     assert wire.run_until(lambda: Done(number, converged=True) in wire.outcomes[joiner], 1)
     assert all(node.state.replica.groups["old-3"].epoch == 3 for node in wire.nodes)
+
+
+@pytest.mark.parametrize("age", [5, 9.4, 10, 25])
+@pytest.mark.parametrize(
+    ("removal", "operation"),
+    [
+        ([Create("g"), Delete("g")], Create("g")),
+        ([Create("g"), Delete("g")], Join("g", "a", NOTHING, create=True)),
+        ([Join("g", "a", NOTHING, create=True), Leave("g", "a")], Join("g", "a", NOTHING)),
+    ],
+    ids=["create", "join and create", "join again"],
+)
+def test_operation_overrides_a_tombstone_that_only_its_peers_still_keep(removal, operation, age):
+    wire = Wire(2)
+    assert wire.run_until(wire.agree, 10)
+    for step in removal:
+        wire.submit(wire.nodes[0], step)
+        assert wire.run_until(wire.agree, 1)
+    wire.run(age)
+    wire.config = Config.lan().but(forget_after=10)
+    forgetful = wire.add(seeds=wire.nodes[:1])
+    assert wire.run_until(lambda: forgetful.joined, 1)
+    number = wire.submit(forgetful, operation)
+    assert wire.run_until(lambda: Done(number, converged=True) in wire.outcomes[forgetful], 1)
+    wire.run(15)
+    for node in wire.nodes:
+        assert exists(epoch_of(node.state.replica, "g"))
+        assert list(node.state.views["g"]) == (["a"] if isinstance(operation, Join) else [])
+
+
+def test_expired_tombstone_lives_again_only_if_it_replaces_a_register():
+    state, deletion = State(an_id(0), 10.0), GroupRegister("g", 2)
+    assert state.merge(deletion, 100.0, age=25) is None
+    state.merge(GroupRegister("g", 1), 100.0)
+    state.merge(deletion, 100.0, age=25)
+    state.merge(deletion, 105.0, age=30)
+    assert state.tombstones.expired(109.0) == []
+    assert state.tombstones.expired(110.0) == [deletion]
 
 
 def test_deletion_converges_when_newcomer_never_knew_the_group(monkeypatch) -> None:
