@@ -986,3 +986,22 @@ def test_update_to_an_unknown_group_pauses_only_the_whole_state():
     node.pause("unknown", 5.0, 0.0)
     assert node[WHOLE].paused_until == 5.0
     assert "unknown" not in node._scopes
+
+
+@pytest.mark.parametrize("is_root_complete", [False, True])
+def test_new_node_announces_an_initial_view_that_converges_there_first(is_root_complete):
+    """Otherwise the other nodes wait for `settle_retry`, if the new node is the root of the group's tree."""
+    announcements = []
+    for index in range(3):
+        cluster = Cluster(3)
+        node, live = cluster.nodes[index], cluster.live[index]
+        node.started_at = inf
+        node.update(ROOT, 7, 0.0)
+        node.update("g", 5, 0.0)
+        assert node["g"].is_initial
+        for scope in (ROOT, "g") if is_root_complete else ("g",):
+            entry = node.entry(scope)
+            node.receive(live.digest, Entry(scope, entry.stamp, entry.digest, b"\x07"), 0.0)
+        assert "g" in node.close_converged()
+        announcements.append({target for target, _, entry in cluster.pushes(index) if entry.scope == "g"})
+    assert max(map(len, announcements)) == 2
