@@ -26,6 +26,7 @@ from gossipgroups.discovery.local_directory import LocalDirectory
 from gossipgroups.errors import GossipError, GroupNotCreated, InvalidValue, name_list
 from gossipgroups.formatting.rows import plain
 from gossipgroups.protocol.keys import PLAIN
+from gossipgroups.protocol.messaging.asker import NO_COMMON_KEY
 
 MAX_LOCAL_SEEDS = 8
 """Maximum number of local nodes used as seeds. One that replies is enough."""
@@ -169,9 +170,12 @@ def _explain_failures(replies: Replies, query: Query, members: frozenset[str]) -
         "gone": "the process stopped, failed or left the group",
         "timeout": f"no reply within {query.timeout:g} s",
     }
+    cut_off = {name for name in members if replies.details.get(name) == NO_COMMON_KEY.decode()}
     for outcome, cause in causes.items():
-        if names := tuple(sorted(name for name in members if replies.failed.get(name) == outcome)):
+        if names := tuple(sorted(name for name in members - cut_off if replies.failed.get(name) == outcome)):
             yield f"{cause} on {name_list(names)}"
+    if cut_off:
+        yield f"no key in common with {name_list(tuple(sorted(cut_off)))} (see `gossipgroups keys list`)"
     if unknown := tuple(sorted(replies.failed.keys() - members)):
         known = f"its members are {name_list(tuple(sorted(members)))}" if members else "it is empty"
         yield f"group {query.group!r} does not contain {name_list(unknown)} ({known})"

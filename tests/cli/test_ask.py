@@ -10,6 +10,7 @@ import pytest
 
 import gossipgroups as gg
 from gossipgroups.cli.query.local import LocalNode
+from gossipgroups.protocol.messaging.asker import NO_COMMON_KEY
 from tests.cli.test_commands import CONTROL, SECONDS, invoke, running
 from tests.support.local_socket import wait_for_local_socket
 from tests.support.waiting import address_of, free_port, wait_until
@@ -56,6 +57,15 @@ def test_to_selects_members(members):
         "typo": "gone",
     }
     assert "group 'workers' does not contain 'typo' (its members are 'a'" in result.stderr
+
+
+def test_missing_key_is_not_blamed_on_the_release(members, monkeypatch):
+    async def ask_cut_off_member(*_, **__):
+        return gg.Replies({"a": 3}, {"b": "unsupported"}, {"b": NO_COMMON_KEY.decode()})
+
+    monkeypatch.setattr(gg.Coordinator, "ask", ask_cut_off_member)
+    expected = "Error: 1 of 2 members failed: no key in common with 'b' (see `gossipgroups keys list`)\n"
+    assert ask("workers", "load").stderr == expected
 
 
 def test_failed_handler_refers_to_the_log(members):

@@ -5,6 +5,10 @@ timeout permits the next, never the end of a call, or callers with short timeout
 Requests therefore first reach a node in the order of their numbers, which `answerer.py` relies on.
 
 A request waits in the queue of its topic, and gets its number and slot when it is first sent.
+
+A node is *cut off* if its register lists no key that this node may use. The register may be outdated, so such
+a node gets a `PROBE` instead of a new request, which fails only if the node stays silent. A request that was
+sent earlier stays open, because its handler may be running and the key may return.
 """
 
 from __future__ import annotations
@@ -39,6 +43,9 @@ PROBE = Ask(0, 0, 0, b"", b"", b"")
 """Requests are numbered from 1, so every release answers this as an old duplicate, and calls no handler."""
 PROBING = -1
 """`Link.in_flight` while a `PROBE` is unanswered."""
+KEY_PROBES = 2
+"""Unanswered `Ask` sections that confirm that a node is cut off. A single one may have been lost."""
+NO_COMMON_KEY = b"it has none of the keys that this node encrypts with; update the key files that are behind"
 
 
 def hosted_topic(topic: str, member: str) -> str:
@@ -135,6 +142,12 @@ class Link:
     retries: int = 0
     """Retransmission timeouts since the last answer."""
     round_trip: float = 0.0
+    has_unlisted_key: bool = False
+    """Whether it has answered the last `Ask` although its register says that it is cut off."""
+
+    def unsent_requests(self) -> list[MemberAsk]:
+        """Return the requests of all queues."""
+        return [request for queue in self.queues.values() for request in queue]
 
     def next_request(self) -> MemberAsk | None:
         """Return the request to send next, which may not be due yet."""
@@ -168,7 +181,11 @@ class Link:
 
 
 class Asker:
-    """One node's open calls. `min_timeout` returns the ack timeout, which follows the cluster's RTT."""
+    """One node's open calls.
+
+    `min_timeout` returns the ack timeout, which follows the cluster's RTT. `is_cut_off` returns whether a
+    node's register lists no usable key.
+    """
 
     def __init__(
         self,
@@ -177,6 +194,7 @@ class Asker:
         transmit: Callable[[Peer, Ask | Proof], None],
         min_timeout: Callable[[], float],
         max_timeout: float,
+        is_cut_off: Callable[[NodeId], bool],
     ) -> None:
         self.finished: list[GroupAsk] = []
         self._state = state
@@ -184,6 +202,7 @@ class Asker:
         self._transmit = transmit
         self._min_timeout = min_timeout
         self._max_timeout = max_timeout
+        self._is_cut_off = is_cut_off
         self._number = 0
         self._positions = count()
         self._calls: dict[GroupAsk, None] = {}
@@ -242,7 +261,19 @@ class Asker:
         call.pending[member] = MemberAsk(call, member, link, now, now)
         queue[call.pending[member]] = next(self._positions)
         self._wake(link, now)
+        if link.in_flight and self._lacks_key(link):  # do not wait for the backoff of an earlier request
+            due = max(now, link.sent_at + self._base_timeout(link))
+            if due < link.due:
+                self._schedule(link, due)
         return None
+
+    def _lacks_key(self, link: Link) -> bool:
+        """Return whether a node's register says that it is cut off, and no answer has disproved that."""
+        return not link.has_unlisted_key and self._is_cut_off(link.node_id)
+
+    def _base_timeout(self, link: Link) -> float:
+        """Return the retransmission timeout without backoff."""
+        return min(max(self._min_timeout(), 3 * link.round_trip), self._max_timeout)
 
     def _is_hosted(self, call: GroupAsk, member: str, node_id: NodeId | None) -> bool:
         return call.names_hosted and node_id is not None and self._state.replica.nodes[node_id].name != member
@@ -264,7 +295,8 @@ class Asker:
             # The RTT of a retransmission is ambiguous (Karn), and one beyond the timeout is our own stall.
             if not link.retries and now - link.sent_at <= link.timeout:
                 link.round_trip = now - link.sent_at
-                link.timeout = min(max(self._min_timeout(), 3 * link.round_trip), self._max_timeout)
+                link.timeout = self._base_timeout(link)
+            link.has_unlisted_key = self._is_cut_off(sender)
             link.in_flight = link.retries = 0
             self._schedule(link, now)
         request = link.requests.get(answer.slot)
@@ -306,7 +338,7 @@ class Asker:
         self._live_version = self._state.live.version
         for link in self._links.values():
             if link.node_id not in self._state.live and link.closes_at == inf:
-                for request in [request for queue in link.queues.values() for request in queue]:
+                for request in link.unsent_requests():
                     self._end(request, "gone")
                 link.closes_at = now + self._max_timeout
                 self._schedule(link, now)
@@ -317,12 +349,17 @@ class Asker:
         for call in calls:
             if call.expires_at <= now:
                 for request in list(call.pending.values()):
-                    self._end(request, "timeout" if request.is_sent or request.link.retries else "busy")
+                    self._expire(request)
+
+    def _expire(self, request: MemberAsk) -> None:
+        if self._lacks_key(request.link):
+            self._end(request, "timeout" if request.is_sent else "unsupported", NO_COMMON_KEY)
+        else:
+            self._end(request, "timeout" if request.is_sent or request.link.retries else "busy")
 
     def _send_next(self, link: Link, now: float) -> None:
         if link.in_flight:
-            link.in_flight, link.retries = 0, link.retries + 1
-            link.timeout = min(2 * link.timeout, self._max_timeout)
+            self._on_unanswered(link)
         if link.closes_at < inf:
             self._wind_down(link, now)
         request = link.next_request()
@@ -333,10 +370,28 @@ class Asker:
         elif not request.is_sent and (refusal := self._refusal_to_send(request, now)) is not None:
             self._end(request, refusal)
             self._schedule(link, now)
-        elif not request.is_sent and now < self._doubt_until and request.call.node_id in self._doubted:
+        elif not request.is_sent and self._needs_probe(request, now):
             self._put_in_flight(link, PROBE, now)
         else:
             self._send(request, now)
+
+    def _on_unanswered(self, link: Link) -> None:
+        """Back off, or refuse the unsent requests to a node whose silence confirms that it is cut off."""
+        link.in_flight, link.retries = 0, link.retries + 1
+        link.timeout = min(2 * link.timeout, self._max_timeout)
+        link.has_unlisted_key = False
+        if not self._lacks_key(link):
+            return
+        if link.retries >= KEY_PROBES:
+            for request in link.unsent_requests():
+                if request.started_at <= link.sent_at:  # the node may have got a key just before a later call
+                    self._end(request, "unsupported", NO_COMMON_KEY)
+        if link.queues:  # a backoff would only delay their outcomes
+            link.timeout = self._base_timeout(link)
+
+    def _needs_probe(self, request: MemberAsk, now: float) -> bool:
+        is_doubted = now < self._doubt_until and request.call.node_id in self._doubted
+        return is_doubted or self._lacks_key(request.link)
 
     def _wind_down(self, link: Link, now: float) -> None:
         """Give up on a dead node. One that has left still repeats its replies and refusals for a moment."""

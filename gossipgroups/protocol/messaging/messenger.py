@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from math import inf
 
-from gossipgroups.protocol.ids import Peer
+from gossipgroups.protocol.ids import NodeId, Peer
 from gossipgroups.protocol.messaging.answerer import Answerer, Incoming
 from gossipgroups.protocol.messaging.asker import Asker, GroupAsk
 from gossipgroups.protocol.state import State
@@ -21,9 +21,14 @@ class Messenger:
     """One node's requests and replies. After `ask` or `reply`, the caller must run a turn."""
 
     def __init__(
-        self, state: State, stats: Stats, min_timeout: Callable[[], float], max_timeout: float
+        self,
+        state: State,
+        stats: Stats,
+        min_timeout: Callable[[], float],
+        max_timeout: float,
+        is_cut_off: Callable[[NodeId], bool],
     ) -> None:
-        self.asker: Asker = Asker(state, stats, self._transmit, min_timeout, max_timeout)
+        self.asker: Asker = Asker(state, stats, self._transmit, min_timeout, max_timeout, is_cut_off)
         self.answerer: Answerer = Answerer(state, stats, self._transmit)
         self.deadline: float = inf
         """When `step` must be called at the latest. While it is infinite, `step` has nothing to do."""

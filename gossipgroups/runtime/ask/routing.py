@@ -190,8 +190,10 @@ class Router:
             return
         outcome, detail = attempt.failed[member], attempt.details.get(member, b"")
         is_sent = member in attempt.sent
-        if outcome == "unsupported" or (outcome == "no handler" and not detail):  # until 0.3.0
-            call.failure = Cause("unsupported", member, "its release predates ask_owner; upgrade it")
+        predates_routing = outcome == "no handler" and not detail  # until 0.3.0
+        if outcome == "unsupported" or predates_routing:
+            reason = decode_detail(detail) or "its release predates ask_owner; upgrade it"
+            call.failure = Cause("unsupported", member, reason)
             self._fail(call)
         elif is_sent and outcome != "busy":  # the handler may have run, and must not run twice
             call.failure = Cause(outcome, member, decode_detail(detail))

@@ -28,11 +28,16 @@ class Rig:
         self.now = 0.0
         self.state = State(an_id(0), forget_after=3600.0)
         self.stats = Stats()
-        self.messenger = Messenger(self.state, self.stats, lambda: MIN_TIMEOUT, MAX_TIMEOUT)
+        self.cut_off = set()
+        """The numbers of the nodes whose registers list no usable key."""
+        self.messenger = Messenger(self.state, self.stats, lambda: MIN_TIMEOUT, MAX_TIMEOUT, self._is_cut_off)
         self.state.merge(a_node(0), 0.0)
         self.state.merge(GroupRegister("g", 1), 0.0)
         for number in range(1, peers + 1):
             self.join(number)
+
+    def _is_cut_off(self, node_id):
+        return number_of(node_id) in self.cut_off
 
     def join(self, number):
         self.state.merge(a_node(number), self.now)
