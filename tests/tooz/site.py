@@ -10,7 +10,7 @@ from tooz.coordination import CoordinationDriver
 
 import gossipgroups as gg
 from gossipgroups.tooz import GossipDriver
-from tests.support.waiting import address_of
+from tests.support.waiting import LIMIT, address_of
 
 GROUP = b"workers"
 
@@ -20,7 +20,8 @@ class Site:
 
     def __init__(self, stack: ExitStack, seed: gg.BlockingCoordinator) -> None:
         self.seed = seed
-        self.url = f"gossip://{address_of(seed)}/tooz?preset=local"
+        # The driver's default `join_timeout` is so short that a pause of a busy machine fails the start.
+        self.url = f"gossip://{address_of(seed)}/tooz?preset=local&join_timeout={LIMIT}"
         self._stack = stack
 
     def create(self, member: bytes | str, **options: Any) -> GossipDriver:
