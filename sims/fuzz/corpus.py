@@ -25,6 +25,8 @@ CORPUS_PATH = Path(__file__).parents[2] / "tests" / "corpus" / "payloads.txt"
 SAMPLES_PER_SHAPE = 6
 """Payloads to keep for each combination of section types."""
 NODES = 7
+GROUPS_PER_SIDE = 24
+"""Groups that each side of the partition creates."""
 
 
 class Recorder(Watcher):
@@ -59,7 +61,12 @@ def record() -> dict[bytes, str]:
     simulation.submit(processes[1], Update("group-1", "member-1", b"\xa5hello"))
     simulation.medium.partition([process.host for process in processes[:3]])
     simulation.submit(processes[2], Leave("group-2", "member-2"))
-    simulation.advance(30.0)
+    simulation.advance(20.0)
+    # Only a bucket that has registers on both sides makes the repair exchange hashes, and then a `Want`.
+    for number in range(GROUPS_PER_SIDE):
+        simulation.submit(processes[0], Create(f"a{number}"))
+        simulation.submit(processes[-1], Create(f"b{number}"))
+    simulation.advance(10.0)
     simulation.medium.mend()
     simulation.advance(10.0)
     simulation.crash(processes[5])
