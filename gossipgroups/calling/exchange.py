@@ -145,9 +145,11 @@ class Exchange:
         self.fail(error)
         if not self._is_transport_error(error) or self._was_cut_by_close(error):
             return False
+        # A shortage must not move a key. A request that any member may serve is repeated, because the caller
+        # may have an idle connection to another one.
         belongs_to_member = self._is_pinned or self._destination.need.key is not None
         if belongs_to_member and self._find_shortage(error) is not None:
-            return False  # any other request may still find an idle connection to another member
+            return False
         self._last_error = error
         self._destination.tried.append(self.call.member)
         has_attempts = len(self._destination.tried) < ATTEMPTS

@@ -10,8 +10,8 @@ Tombstones are excluded from the digest and from the initial state transfer, so 
 not slow a restart. A peer that sends a stale register gets the tombstone in reply (`Reconciler.correct`).
 
 A tombstone expires `forget_after` seconds after its creation. It is transmitted with its age, which needs no
-synchronised clocks, so that forwarding neither extends its life nor restores it after expiry. An expired
-tombstone is accepted only if it replaces a stored register, and then starts a new life.
+synchronised clocks, so that forwarding neither extends its life nor restores it after expiry. The exception
+is an expired tombstone that replaces a stored register: it is accepted, and its age starts again at 0.
 
 Only the latest `MAX_DEAD_NODES` node tombstones are kept. If an older node is resurrected, the failure
 detector declares it dead again. Group tombstones cannot be capped, because nothing would delete a resurrected

@@ -5,8 +5,8 @@ address. A node whose port was closed is still pinged at a tenth of that rate, b
 indistinguishable from a closed port.
 
 A live node draws one dead node per interval, so the rate falls once the dead outnumber the live. After months
-of lost machines, a new partition would then heal slowly. Each node therefore sends a second ping, to one of
-the latest deaths. Diverting the first ping instead would slow the healing of an old partition.
+of lost machines, a new partition would then heal slowly. In that state, each node sends a second ping, to one
+of the latest deaths. Diverting the first ping instead would slow the healing of an old partition.
 """
 
 from __future__ import annotations
@@ -88,7 +88,7 @@ class DeadNodes:
         return self._addresses_of(dict.fromkeys(chosen), own)
 
     def _draw_recent(self) -> list[NodeId]:
-        """Return at most one of the latest deaths, so that the live nodes together draw each of them once."""
+        """Draw one of the latest n deaths, for n live nodes. A position without a death gives none."""
         position = self._random.randrange(max(1, len(self._live)))
         return list(islice(reversed(self._silent), position, position + 1))
 
