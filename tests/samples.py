@@ -7,6 +7,7 @@ from pathlib import Path
 
 from sims.fuzz import corpus
 from tests.docs import config_table, samples
+from tests.docs.reference import outline, pages
 from tests.traces import runner
 
 COMMAND = "python -m tests.samples"
@@ -14,6 +15,7 @@ STORED: dict[Path, Callable[[str], str]] = {
     **dict.fromkeys(runner.SCENARIOS, runner.rewrite),
     corpus.CORPUS_PATH: lambda _: corpus.file_content(),
     config_table.PAGE: config_table.updated,
+    **{samples.ROOT / "docs" / page.file: lambda _, page=page: pages.text_of(page) for page in outline.PAGES},
     samples.SIMULATION: samples.with_tables,
     samples.TESTING: samples.with_failure_report,
 }
