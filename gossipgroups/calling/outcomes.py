@@ -118,10 +118,14 @@ class Outcomes:
         handle = self._roster.handle
         handle.call_counts.count_no_member(self._roster.group, handle.snapshot)
 
-    def count_failed_connection(self, member: Member) -> None:
-        """Count a connection that could not be opened as an outage, because no call ever meets that fault."""
+    def record_failed_connection(self, member: Member) -> None:
+        """Show a member as unreachable, because no call ever meets that fault.
+
+        This is no attempt. Reconnections can outnumber the calls, and would make a sound group look broken.
+        """
+        member.is_unreachable = True
         handle = self._roster.handle
-        handle.call_counts.count_attempt(self._roster.group, member.name, "outage", handle.snapshot)
+        handle.call_counts.add_member(self._roster.group, member.name, handle.snapshot)
 
     def _count(self, call: Call, outcome: Outcome) -> None:
         call.has_outcome = True

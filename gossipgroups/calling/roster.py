@@ -6,7 +6,7 @@ thread may use it, but the gossip loop only reads `handle` and `changed`, which 
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from functools import cached_property
 from itertools import count
 from operator import attrgetter
@@ -105,13 +105,12 @@ class Roster:
 
     def avoided(self) -> list[str]:
         """Return the ids of the current members that calls without a key avoid. Any thread may call this."""
-        # The coordinator may be a proxy that only the callers' own context can resolve.
-        view = {} if self._handle is None else self._handle.snapshot.views.get(self.group, {})
-        return [
-            member.name
-            for member in find_avoided(self._members, monotonic() + self._clock_offset)
-            if member.name in view and view[member.name].node_id == member.node_id
-        ]
+        paused = find_avoided(self._members, monotonic() + self._clock_offset)
+        return [*self._current_ids(paused), *self.unreachable()]
+
+    def unreachable(self) -> list[str]:
+        """Return the ids of the current members to which no connection opens. Any thread may call this."""
+        return self._current_ids(member for member in self._members if member.is_unreachable)
 
     def has_gone(self, name: str) -> Future[bool]:
         """Ask the gossip loop whether a member is known to have left or failed."""
@@ -156,6 +155,16 @@ class Roster:
     def note_time(self, now: float) -> None:
         """Note the time on the callers' clock, by which `avoided` measures pauses."""
         self._clock_offset = now - monotonic()
+
+    def _current_ids(self, members: Iterable[Member]) -> list[str]:
+        """Return the ids of those members that are still in the group. An idle roster is out of date."""
+        # The coordinator may be a proxy that only the callers' own context can resolve.
+        view = {} if self._handle is None else self._handle.snapshot.views.get(self.group, {})
+        return [
+            member.name
+            for member in members
+            if member.name in view and view[member.name].node_id == member.node_id
+        ]
 
     def _reset(self, handle: NodeHandle) -> None:
         """Begin to follow a new run of the coordinator."""

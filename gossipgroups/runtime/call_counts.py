@@ -33,6 +33,9 @@ class Caller(Protocol):
     def avoided(self) -> Collection[str]:
         """Return the ids of the members that its calls currently avoid."""
 
+    def unreachable(self) -> Collection[str]:
+        """Return the ids of the members that it avoids because it cannot open a connection to them."""
+
 
 class RecentCalls(NamedTuple):
     """How the latest calls to one group went."""
@@ -41,6 +44,8 @@ class RecentCalls(NamedTuple):
     """Each member's latest outcomes, the oldest first."""
     no_member_age: float
     """Seconds since a call last found no suitable member, or infinity."""
+    unreachable: Collection[str]
+    """The members that get no calls from some caller, because it cannot open a connection to them."""
 
 
 @dataclass(slots=True)
@@ -75,14 +80,15 @@ class CallCounts:
             self._callers.add(caller)
             self._counts_of(caller.group, snapshot)
 
+    def add_member(self, group: str, member: str, snapshot: Snapshot) -> None:
+        """Include a member in the report, even if it has had no attempt."""
+        with self._lock:
+            self._member_counts_of(group, member, snapshot)
+
     def count_attempt(self, group: str, member: str, outcome: Outcome, snapshot: Snapshot) -> None:
         """Count an attempt that has ended."""
         with self._lock:
-            attempts = self._counts_of(group, snapshot).attempts
-            if member not in attempts:
-                _make_room(attempts, snapshot.views.get(group, ()))
-                attempts[member] = _MemberCounts()
-            counts = attempts[member]
+            counts = self._member_counts_of(group, member, snapshot)
             counts.totals[outcome] += 1
             counts.recent.append(outcome)
 
@@ -114,10 +120,16 @@ class CallCounts:
     def recent(self) -> dict[str, RecentCalls]:
         """Return the latest outcomes for each group."""
         with self._lock:
+            callers = list(self._callers)
+        unreachable: dict[str, set[str]] = {}
+        for caller in callers:
+            unreachable.setdefault(caller.group, set()).update(caller.unreachable())
+        with self._lock:
             return {
                 group: RecentCalls(
                     {member: tuple(each.recent) for member, each in counts.attempts.items()},
                     monotonic() - counts.no_member_at,
+                    unreachable.get(group, ()),
                 )
                 for group, counts in self._groups.items()
             }
@@ -127,6 +139,13 @@ class CallCounts:
             _make_room(self._groups, snapshot.views)
             self._groups[group] = _GroupCounts()
         return self._groups[group]
+
+    def _member_counts_of(self, group: str, member: str, snapshot: Snapshot) -> _MemberCounts:
+        attempts = self._counts_of(group, snapshot).attempts
+        if member not in attempts:
+            _make_room(attempts, snapshot.views.get(group, ()))
+            attempts[member] = _MemberCounts()
+        return attempts[member]
 
 
 def _make_room(counts: dict[str, Any], current: Collection[str]) -> None:

@@ -39,6 +39,7 @@ def _group_row(snapshot: Snapshot, group: str, counts: Mapping[str, Any], recent
     latest = {member: recent.outcomes.get(member, ()) for member in view}
     problems = {member: _problem_of(member, latest[member], avoided) for member in view}
     problems |= dict.fromkeys(_find_rejecting(latest), "rejecting")
+    problems |= dict.fromkeys(view.keys() & recent.unreachable, "unreachable")
     ordered = sorted(view, key=lambda member: (not problems[member], member))
     return {
         "group_id": group,

@@ -1,12 +1,17 @@
 """`stats()["calls"]` counts each attempt once, and shows whom the process avoids."""
 
+from contextlib import AsyncExitStack, nullcontext
+
 import anyio
 import httpx2
 import pytest
 
 from gossipgroups.calling import Clients
+from gossipgroups.calling.clients import MAX_DELAY
 from gossipgroups.protocol.snapshot import Snapshot
-from gossipgroups.runtime.call_counts import MAX_DEPARTED, CallCounts
+from gossipgroups.runtime.admin.server import _failing_calls
+from gossipgroups.runtime.call_counts import MAX_DEPARTED, OUTCOMES, CallCounts
+from gossipgroups.web.calls import describe_calls
 from tests.calling.world import GROUP, client_of, simulated
 
 
@@ -64,18 +69,45 @@ async def test_member_is_listed_as_avoided_until_it_answers_or_leaves(world, end
     await world.call(program)
 
 
+def shown_as_faulty(coordinator):
+    """Return the members that the metrics, `check` and the live page each point out."""
+    handle = coordinator._handle
+    [group] = describe_calls(handle.call_counts, handle.snapshot)["calls"]
+    return (
+        list(coordinator.stats()["calls"][GROUP]["avoided"]),
+        _failing_calls(handle)[GROUP],
+        {row["member_id"]: row["problem"] for row in group["members"] if row["problem"]},
+    )
+
+
+@pytest.mark.parametrize("end", ["connection", "leave", "close"])
 @simulated
-async def test_connection_that_cannot_be_opened_counts_as_an_outage(world):
-    def refuse(host, port):
-        raise ConnectionRefusedError
+async def test_unreachable_member_is_shown_while_it_lasts_but_has_no_attempts(world, end):
+    is_refusing = True
+
+    def connect(host, port):
+        if is_refusing:
+            raise ConnectionRefusedError
+        return nullcontext()
 
     async def program(coordinator):
-        async with Clients(coordinator, GROUP, refuse, ()):
-            await anyio.sleep(1)
-        return coordinator.stats()["calls"][GROUP]["attempts"]["a"]
+        nonlocal is_refusing
+        async with AsyncExitStack() as block:
+            clients = await block.enter_async_context(Clients(coordinator, GROUP, connect, ()))
+            await anyio.sleep(3)
+            assert shown_as_faulty(coordinator) == (["a"], ["a"], {"a": "unreachable"})
+            if end == "connection":
+                is_refusing = False
+            elif end == "leave":
+                world.terminate("a")
+            else:
+                await block.aclose()
+            await anyio.sleep(MAX_DELAY)
+            assert shown_as_faulty(coordinator) == ([], [], {}), clients
+        assert coordinator.stats()["calls"][GROUP]["attempts"] == {"a": dict.fromkeys(OUTCOMES, 0)}
 
     world.serve("a")
-    assert (await world.call(program))["outage"] > 1
+    await world.call(program)
 
 
 def test_counts_are_bounded_although_ids_change_and_current_members_keep_theirs():

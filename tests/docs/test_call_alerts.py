@@ -145,6 +145,15 @@ def test_group_without_a_suitable_member(series, fired, tmp_path):
     run_scenario(tmp_path, series, [(FIRED, 5, {}), (FIRED, 6 + 10, fired), (FIRED, MINUTES, fired)])
 
 
+def test_member_that_clients_cannot_connect_to_is_named_without_any_attempt(tmp_path):
+    own = f'{LABELS}, member="c"'
+    series = caller(lambda *_: None, pause=10, names=lambda now: "ab")
+    series[f"gossipgroups_member_avoided{{{own}}}"] = f"1x{MINUTES}"
+    for outcome in OUTCOMES:
+        series[f'gossipgroups_call_attempts_total{{{own}, outcome="{outcome}"}}'] = f"0x{MINUTES}"
+    run_scenario(tmp_path, series, [(FIRING, 12, BLAMES_C), (FIRED, MINUTES, BLAMES_C)])
+
+
 def test_panels_show_only_the_failing_member(tmp_path):
     titles = ("Unsuccessful attempts per member", "Avoided members")
     share, avoided = expressions([panel for panel in PANELS if panel["title"] in titles])
