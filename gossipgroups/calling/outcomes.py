@@ -8,6 +8,7 @@ from weakref import WeakKeyDictionary
 
 from gossipgroups.calling.choice import (
     Member,
+    Need,
     Where,
 )
 from gossipgroups.calling.health import CANCELLED, Attempt, Failure
@@ -86,19 +87,16 @@ class Outcomes:
         self._roster.note_time(now)
         with self._lock:
             should_warn = member.health.record_failure(failure, call, now, rivals)
-            is_avoided = member.health.pause > 0
         if should_warn:
-            effect = (
-                "other members are preferred until it recovers" if is_avoided else "no member does better"
-            )
             logger.warning(
                 "calls to member %(member_id)r of group %(group_id)r at %(address)s keep failing: "
-                "%(reason)s; %(effect)s, so check its server and firewall",
+                "%(reason)s; %(effect)s; %(more)s",
                 member_id=member.name,
                 group_id=self._roster.group,
                 address=member.address,
                 reason=failure.reason,
-                effect=effect,
+                effect=self._describe_effect(call, now),
+                more=_advice_for(call, failure),
             )
 
     def disregard(self, call: Call) -> None:
@@ -127,10 +125,28 @@ class Outcomes:
         handle = self._roster.handle
         handle.call_counts.add_member(self._roster.group, member.name, handle.snapshot)
 
+    def _describe_effect(self, call: Call, now: float) -> str:
+        """Say what becomes of a failing member's calls. The rule that chooses members supplies the answer."""
+        if self._roster.trusts(call.member, Need(call.where), now):
+            return "it keeps its calls, because no member does better"
+        if self._roster.trusts(call.member, Need(call.where, key=b"any"), now):
+            return (
+                "it is avoided until it recovers, but still gets the calls that name it, and keeps its keys "
+                "unless it proves to be down"
+            )
+        return "it is avoided and loses its keys until it recovers, but still gets the calls that name it"
+
     def _count(self, call: Call, outcome: Outcome) -> None:
         call.has_outcome = True
         handle = self._roster.handle
         handle.call_counts.count_attempt(self._roster.group, call.member.name, outcome, handle.snapshot)
+
+
+def _advice_for(call: Call, failure: Failure) -> str:
+    if failure is CANCELLED:
+        return "check whether its server hangs, or the caller's time limit is too short"
+    may_be_unreachable = failure.is_outage and call.status is None
+    return "check its server and firewall" if may_be_unreachable else "see its server's log"
 
 
 def _outcome_of(failure: Failure) -> Outcome:

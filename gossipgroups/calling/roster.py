@@ -19,11 +19,13 @@ from gossipgroups.api.base import CoordinatorBase, latest_handle_of
 from gossipgroups.calling.arguments import check_coordinator
 from gossipgroups.calling.choice import (
     Member,
+    Need,
     Where,
     explain_absence,
     find_accepted,
     find_avoided,
     find_rivals,
+    is_trusted,
     port_of,
 )
 from gossipgroups.calling.health import Health, describe_error
@@ -151,6 +153,10 @@ class Roster:
     def rivals_of(self, member: Member, where: Where | None) -> list[Health]:
         """Return the health of the others among the latest `members` that could have had a call."""
         return find_rivals(member, self._members, where)
+
+    def trusts(self, member: Member, need: Need, now: float) -> bool:
+        """Return whether such a call could go to a member, given the others among the latest `members`."""
+        return is_trusted(member, self._members, need, now)
 
     def note_time(self, now: float) -> None:
         """Note the time on the callers' clock, by which `avoided` measures pauses."""
