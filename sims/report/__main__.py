@@ -8,7 +8,7 @@ import click
 
 from sims.experiments import NAMES
 from sims.experiments.experiment import RESULTS
-from sims.report.document import filled
+from sims.report.document import update
 from sims.report.film import Film
 from sims.report.page import page
 from sims.report.results import find
@@ -34,7 +34,8 @@ from sims.report.scenario import filmed
 @click.option(
     "--document",
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="Put the tables between the markers of this Markdown document.",
+    help="Put the tables between the markers of this Markdown document, such as results.md, "
+    "or of its pages, results/NAME.md.",
 )
 def main(results: Path, out: Path | None, seed: int, document: Path | None) -> None:
     """Write the page, the document, or both."""
@@ -46,7 +47,7 @@ def main(results: Path, out: Path | None, seed: int, document: Path | None) -> N
     for result in missing:
         click.echo(f"{result.name}: {result.why}; {result.command}", err=True)
     if document is not None:
-        document.write_text(filled(document.read_text("utf-8"), found), "utf-8")
+        update(document, found)
         click.echo(f"{document}: {len(found)} of {len(NAMES)} experiments")
     if document is None or out is not None:
         out = out or Path("report.html")

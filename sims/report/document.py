@@ -1,16 +1,24 @@
 """Puts tables into a Markdown document, between `<!-- tables: NAME -->` and `<!-- end -->`.
 
 Text outside the markers is never changed. A section is left unchanged if its experiment has no results.
+
+A document such as `results.md` may instead leave an experiment's markers to a page of its own,
+`results/NAME.md`.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+from textwrap import fill
 
 import click
 
 from sims.report.results import Found
+
+PROSE_WIDTH = 110
 
 _PART = re.compile(r"(?P<head><!-- tables: (?P<name>[\w-]+) -->\n).*?(?P<end>^<!-- end -->$)", re.S | re.M)
 _MARKER = re.compile(r"^<!-- (?:tables: (?P<name>[\w-]+)|end) -->$", re.M)
@@ -27,6 +35,24 @@ def names_in(text: str) -> list[str]:
     return names
 
 
+def page_of(document: Path, name: str) -> Path:
+    """Return the file that is to hold an experiment's tables. Raises `ClickException`."""
+    own_page = document.with_suffix("") / f"{name}.md"
+    if name not in names_in(document.read_text("utf-8")) and own_page.is_file():
+        return own_page
+    return document
+
+
+def update(document: Path, results: Sequence[Found]) -> None:
+    """Write the tables into the document and its pages, or raise `ClickException` and change no file."""
+    by_page: dict[Path, list[Found]] = {}
+    for result in results:
+        by_page.setdefault(page_of(document, result.experiment.name), []).append(result)
+    texts = {page: filled(page.read_text("utf-8"), placed) for page, placed in by_page.items()}
+    for page, text in texts.items():
+        page.write_text(text, "utf-8")
+
+
 def filled(text: str, results: Sequence[Found]) -> str:
     """Return the document with the result tables inserted. Raises `ClickException`."""
     unplaced = [result.experiment.name for result in results if result.experiment.name not in names_in(text)]
@@ -36,13 +62,17 @@ def filled(text: str, results: Sequence[Found]) -> str:
         )
     parts = {result.experiment.name: _part(result) for result in results}
 
-    def fill(match: re.Match[str]) -> str:
+    def fill_part(match: re.Match[str]) -> str:
         part = parts.get(match["name"])
         return match[0] if part is None else f"{match['head']}\n{part}\n{match['end']}"
 
-    return _PART.sub(fill, text)
+    return _PART.sub(fill_part, text)
 
 
 def _part(found: Found) -> str:
-    tables = "\n".join(table.markdown() for table in found.tables)
-    return f"```sh\n{found.command}\n```\n\n{found.facts}.\n\n{tables}"
+    tables = "\n".join(replace(table, note=_wrapped(table.note)).markdown() for table in found.tables)
+    return f"```sh\n{found.command}\n```\n\n{_wrapped(found.facts + '.')}\n\n{tables}"
+
+
+def _wrapped(prose: str) -> str:
+    return fill(prose, PROSE_WIDTH, break_long_words=False, break_on_hyphens=False)

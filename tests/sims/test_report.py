@@ -31,7 +31,6 @@ from sims.experiments import NAMES
 from sims.experiments.experiment import RUN, Scale
 from sims.experiments.journal import CASES
 from sims.report import __main__ as command
-from sims.report.document import names_in
 from sims.report.film import KINDS, LOST, Film
 from sims.report.page import page
 from sims.report.results import Found, Missing, find
@@ -325,9 +324,32 @@ def test_document_with_invalid_markers_is_left_unchanged(
     assert document.read_text() == text
 
 
-def test_results_document_has_markers_for_every_experiment() -> None:
-    text = (ROOT / "docs" / "results.md").read_text("utf-8")
-    assert names_in(text) == list(NAMES)
+def test_tables_go_to_an_experiments_own_page_unless_the_document_has_its_markers(found, results, tmp_path):
+    document, pages = tmp_path / "manual.md", tmp_path / "manual"
+    pages.mkdir()
+    empty = {name: f"<!-- tables: {name} -->\n<!-- end -->\n" for name in ("swim", "rapid")}
+    document.write_text(empty["swim"], "utf-8")
+    for name, markers in empty.items():
+        shutil.copytree(results / "tiny", tmp_path / name)
+        (pages / f"{name}.md").write_text(markers, "utf-8")
+    outcome = CliRunner().invoke(command.main, ["--results", str(tmp_path), "--document", str(document)])
+    assert outcome.exit_code == 0, outcome.output
+    assert found[0].command in document.read_text("utf-8")
+    assert found[0].command in (pages / "rapid.md").read_text("utf-8")
+    assert (pages / "swim.md").read_text("utf-8") == empty["swim"]
+
+
+def test_page_without_markers_leaves_the_other_pages_unchanged(found, results, tmp_path):
+    document, pages = tmp_path / "manual.md", tmp_path / "manual"
+    pages.mkdir()
+    document.touch()
+    texts = {"swim": "<!-- tables: swim -->\n<!-- end -->\n", "rapid": ""}
+    for name, text in texts.items():
+        shutil.copytree(results / "tiny", tmp_path / name)
+        (pages / f"{name}.md").write_text(text, "utf-8")
+    outcome = CliRunner().invoke(command.main, ["--results", str(tmp_path), "--document", str(document)])
+    assert "no markers for rapid" in outcome.output
+    assert {name: (pages / f"{name}.md").read_text("utf-8") for name in texts} == texts
 
 
 # In a browser.
