@@ -124,6 +124,7 @@ class Report:
                 metric.name: {
                     "values": {name: _finite(value) for name, value in self._values(metric).items()},
                     "ratios": self._ratios(metric),
+                    "ratios_of_runs": self._ratios_of_runs(metric),
                     "samples": {
                         name: [_finite(metric.scale * sample) for sample in samples]
                         for name, samples in self.samples[metric.samples].items()
@@ -156,7 +157,7 @@ class Report:
         ratio = self._ratios(metric).get(peer)
         if len(self.runs) < 2:
             return None if peer in self._overlapping(metric) else ratio
-        each = [replace(self, samples=run)._ratios(metric).get(peer) for run in self.runs]
+        each = [ratios.get(peer) for ratios in self._ratios_of_runs(metric)]
         known = [one for one in each if one is not None]
         if ratio is None or len(known) < len(each):
             return ratio
@@ -191,6 +192,9 @@ class Report:
         ours = values.pop(SUBJECT)
         has_ratio = metric.has_ratio and 0 < ours < inf
         return {peer: _finite(value / ours) if has_ratio else None for peer, value in values.items()}
+
+    def _ratios_of_runs(self, metric: Metric) -> list[dict[str, float | None]]:
+        return [replace(self, samples=run)._ratios(metric) for run in self.runs]
 
     def _notes(self, has_peers: bool) -> list[str]:
         notes = [RATIOS if len(self.runs) < 2 else RATIOS_OF_RUNS.format(len(self.runs))] if has_peers else []
