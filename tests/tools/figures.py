@@ -1,11 +1,13 @@
 """Measure the named figures again, and write their tables into the manual.
 
-An experiment runs with the command that its section of docs/results.md shows. The other names are those of
-the markers `<!-- output of NAME -->`, whose tables are replaced by the printed ones with the same header.
+An experiment runs with the command that its page in docs/results shows, and so do the comparisons with Serf
+and kinship. The names that are not experiments are those of the markers `<!-- output of NAME -->`, whose
+tables are replaced by the printed ones with the same header.
 """
 
 from __future__ import annotations
 
+import json
 import re
 import shlex
 import subprocess
@@ -16,9 +18,12 @@ import click
 
 from sims.experiments import NAMES
 from sims.experiments.experiment import TABLES
+from sims.report.document import page_of
+from tests.tools import peer_tables
 
 DOCS = Path("docs")
-APPENDIX = DOCS / "results.md"
+INDEX = DOCS / "results.md"
+OTHER_LIBRARIES = DOCS / "results" / "other-libraries.md"
 OUTPUT = Path("build/figures")
 
 _TABLE = r"(?P<table>(?P<header>^\|.*\n)(?:^\|.*\n)+)"
@@ -45,20 +50,29 @@ def _measure_tuning() -> str:
     return (OUTPUT / "tuning" / TABLES).read_text("utf-8")
 
 
+def _measure_peers(name: str) -> str:
+    output = _run(*published_arguments(name, OTHER_LIBRARIES), "--json", is_captured=True)
+    return "\n".join(table.markdown() for table in peer_tables.tables(json.loads(output)))
+
+
 MEASUREMENTS = {
     "calling": lambda: _run("sims.calling", "--markdown", is_captured=True),
+    "peers": lambda: _measure_peers("peers"),
+    "peers-80ms": lambda: _measure_peers("peers-80ms"),
     "repairs": lambda: _run("sims.repair", "--markdown", is_captured=True),
     "tuning": _measure_tuning,
 }
 """The function that returns the tables of each marker, in Markdown."""
 
 
-def published_arguments(experiment: str, appendix: str) -> list[str]:
-    """Return what follows `python -m` in the command with which an experiment's tables were made."""
-    command = re.search(rf"^<!-- tables: {experiment} -->\s+```sh\npython -m (.*)$", appendix, re.MULTILINE)
+def published_arguments(name: str, page: Path) -> list[str]:
+    """Return what follows `python -m` in the command with which a page's tables for `name` were made."""
+    text = page.read_text("utf-8").replace("\\\n", " ")
+    marker = f"<!-- (?:tables:|command of) {name} -->"
+    command = re.search(rf"^{marker}\s+```sh\npython -m (.*)$", text, re.MULTILINE)
     if command is None:
         raise click.ClickException(
-            f"cannot find the command of {experiment} in {APPENDIX}; put it in a block after its marker"
+            f"cannot find the command of {name} in {page}; put it in a block after its marker"
         )
     return shlex.split(command[1])
 
@@ -83,8 +97,8 @@ def filled(page: str, name: str, output: str) -> str:
 def _publish_experiment(name: str) -> None:
     # A folder of its own keeps the older results of other experiments out of the manual.
     results = OUTPUT / name
-    _run(*published_arguments(name, APPENDIX.read_text("utf-8")), "--out", results)
-    _run("sims.report", "--results", results, "--document", APPENDIX)
+    _run(*published_arguments(name, page_of(INDEX, name)), "--out", results)
+    _run("sims.report", "--results", results, "--document", INDEX)
 
 
 def _publish_measurement(name: str) -> None:

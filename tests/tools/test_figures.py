@@ -8,9 +8,10 @@ from click.testing import CliRunner
 
 from sims.calling import cost, faults
 from sims.experiments import NAMES, load
+from sims.report.document import names_in, page_of
 from tests.tools import figures
 from tests.tools.conftest import ROOT
-from tests.tools.figures import APPENDIX, MARKED_TABLE, MEASUREMENTS, filled, published_arguments
+from tests.tools.figures import INDEX, MARKED_TABLE, MEASUREMENTS, filled, published_arguments
 
 OLD = "| a | b |\n| --- | --- |\n| 1 | 2 |\n"
 NEW = "| a | b |\n| :-- | --: |\n| 3 | 4 |\n| 5 | 6 |\n"
@@ -40,10 +41,19 @@ def test_each_marker_has_a_table_and_a_measurement():
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_published_command_is_valid(name):
-    module, *arguments = published_arguments(name, (ROOT / APPENDIX).read_text("utf-8"))
+def test_experiment_has_its_own_page_with_a_valid_command(name):
+    page = page_of(ROOT / INDEX, name)
+    assert names_in(page.read_text("utf-8")) == [name]
+    module, *arguments = published_arguments(name, page)
     assert module == f"sims.experiments.{name}"
     load(name).command().make_context(name, [*arguments, "--out", "results"])
+
+
+def test_index_links_every_page_of_results():
+    index = (ROOT / INDEX).read_text("utf-8")
+    pages = [page.name for page in (ROOT / "docs" / "results").glob("*.md")]
+    assert pages
+    assert [page for page in pages if f"](results/{page})" not in index] == []
 
 
 @pytest.mark.harness
@@ -52,12 +62,13 @@ def test_experiment_rewrites_only_its_own_section(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("PYTHONPATH", str(ROOT))
     command = "python -m sims.experiments.floods"
-    old = APPENDIX.read_text("utf-8").replace(f"{command} --runs 3", f"{command} --quick")
-    APPENDIX.write_text(old, "utf-8")
+    page = page_of(INDEX, "floods")
+    old = page.read_text("utf-8").replace(f"{command} --runs 3", f"{command} --quick")
+    page.write_text(old, "utf-8")
     assert CliRunner().invoke(figures.main, ["floods"], catch_exceptions=False).exit_code == 0
-    new = APPENDIX.read_text("utf-8")
+    new = page.read_text("utf-8")
     before, _, rest = old.partition("<!-- tables: floods -->")
     assert new != old
     assert new.startswith(before)
     assert new.endswith(rest.partition("<!-- end -->")[2])
-    assert published_arguments("floods", new) == published_arguments("floods", old)
+    assert published_arguments("floods", page) == ["sims.experiments.floods", "--quick"]
