@@ -51,7 +51,7 @@ def parse(arguments: Sequence[str] | None = None) -> Options:
         prog="python -m sims.loopback",
         description="Benchmark coordinators over loopback. Exits with status 1 if a callback was missed or "
         "a cluster did not converge.",
-        epilog="docs/performance.md explains the results. --runs repeats only the start phase.",
+        epilog="docs/results.md indexes the results. --runs repeats only the start phase.",
     )
     add = parser.add_argument
     add("--nodes", type=int, default=default.nodes, help="coordinators (default %(default)s)")

@@ -48,7 +48,7 @@ SCRIPTS = {
     },
     "Experiments, which write tables and a plot": {
         "sims.report": Script("show their results as a web page", 3),
-        "sims.experiments": Script("all of docs/results.md", HOURS, 40, quick_form="swim --quick"),
+        "sims.experiments": Script("all experiments in docs/results", HOURS, 40, quick_form="swim --quick"),
         "sims.experiments.swim": Script("reproduce the SWIM paper", 20 * MINUTE, 40),
         "sims.experiments.lifeguard": Script("reproduce the Lifeguard paper", HOURS, 45),
         "sims.experiments.rapid": Script("reproduce the Rapid paper", HOURS, 45),

@@ -66,7 +66,7 @@ def test_speed_change_runs_waiting_processes_immediately() -> None:
 
 
 def test_idle_cost_model_matches_the_benchmark() -> None:
-    # docs/performance.md: 0.65 to 0.80 ms of CPU time per node per second.
+    # docs/results/scale.md: 0.74 ms of CPU time per node per second.
     assert 0.00065 <= IDLE_NEED <= 0.0008
     assert COST.turn > COST.received
 
