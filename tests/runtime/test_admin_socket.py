@@ -23,11 +23,11 @@ import trio
 from trio.testing import MockClock
 
 from gossipgroups import Config, open_coordinator
-from gossipgroups.cli.query import local
-from gossipgroups.cli.query.local import REPLY_TIMEOUT, LocalNode, find_nodes
+from gossipgroups.cli.query.local import LocalNode, find_nodes
 from gossipgroups.errors import GossipError, GroupNotCreated
 from gossipgroups.runtime.admin import server as admin_server
 from gossipgroups.runtime.admin import socket as admin_socket
+from gossipgroups.runtime.admin.client import REPLY_TIMEOUT
 from gossipgroups.runtime.admin.socket import LocalSocket, list_sockets, short_path
 from gossipgroups.testing import SimulatedNetwork
 from tests.cli.test_commands import IN_A_TERMINAL, RUN, invoke, run_code, running
@@ -282,7 +282,9 @@ def test_partial_reply_is_completed_after_another_process_times_out(
 
     home.mkdir(mode=0o700)
     hung_path, slow_path = home / "1-00000000.sock", home / "2-00000000.sock"
-    monkeypatch.setattr(local, "list_sockets", lambda: {hung_path: 1, slow_path: 2})
+    monkeypatch.setattr(
+        "gossipgroups.runtime.admin.client.list_sockets", lambda: {hung_path: 1, slow_path: 2}
+    )
     with socket.socket(socket.AF_UNIX) as hung, socket.socket(socket.AF_UNIX) as slow:
         for listener, path in ((hung, hung_path), (slow, slow_path)):
             listener.bind(str(path))

@@ -40,7 +40,7 @@ from gossipgroups.cli.check.running import (
 )
 from gossipgroups.cli.check.start import Startup, diagnose_start
 from gossipgroups.cli.options import Connection
-from gossipgroups.cli.query.local import REPLY_TIMEOUT, LocalNode, find_nodes
+from gossipgroups.cli.query.local import LocalNode, find_nodes
 from gossipgroups.cli.query.remote import observe
 from gossipgroups.cli.query.sources import with_local_cluster
 from gossipgroups.discovery.directory_entry import MAX_ENTRY_BYTES
@@ -56,6 +56,7 @@ from gossipgroups.formatting.text import printable
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.keys import KeyRing
 from gossipgroups.protocol.snapshot import Snapshot
+from gossipgroups.runtime.admin.client import REPLY_TIMEOUT
 from gossipgroups.runtime.admin.server import network_id
 from gossipgroups.transport.udp.advertise import first_address, has_address, is_loopback
 from gossipgroups.transport.udp.binding import open_datagrams, wildcard_for

@@ -1,0 +1,101 @@
+"""Sends queries to the local sockets of this user's processes. These functions block.
+
+Commands import this module, so it must not import trio or the node runtime.
+"""
+
+from __future__ import annotations
+
+import json
+import socket
+import time
+from contextlib import ExitStack
+from pathlib import Path
+from typing import IO, TYPE_CHECKING, Any
+
+from gossipgroups.errors import GossipError, GroupNotCreated
+from gossipgroups.runtime.admin.socket import VERSION, has_listener, list_sockets, short_path
+
+if TYPE_CHECKING:
+    from gossipgroups.formatting.rows import Fields
+
+REPLY_TIMEOUT = 2.0
+"""Seconds without a reply after which a process is considered hung."""
+
+
+def query(path: Path, command: Fields) -> list[Fields]:
+    """Return the rows of one process's reply.
+
+    Raises `TimeoutError` if the process hangs, `OSError` if it exits, and `GossipError` if it rejects the
+    request.
+    """
+    with _send_request(path, command) as connection:
+        return _read(connection, command)
+
+
+def query_all(command: Fields) -> tuple[dict[Path, list[Fields]], list[int]]:
+    """Return the rows from each socket whose process accepts the request, and the PIDs of hung processes."""
+    replies: dict[Path, list[Fields]] = {}
+    silent: list[int] = []
+    # Send all requests before reading any reply, so that hung processes time out concurrently.
+    with ExitStack() as connections:
+        pending: list[tuple[Path, int, socket.socket]] = []
+        for path, pid in list_sockets().items():
+            try:
+                pending.append((path, pid, connections.enter_context(_send_request(path, command))))
+            except TimeoutError:
+                silent.append(pid)
+            except OSError:
+                pass  # the process exited
+        deadline = time.monotonic() + REPLY_TIMEOUT
+        for path, pid, connection in pending:
+            try:
+                connection.settimeout(max(0.001, deadline - time.monotonic()))  # 0 would not wait at all
+                connection.recv(1, socket.MSG_PEEK)
+                connection.settimeout(REPLY_TIMEOUT)  # it has started replying, so it is not hung
+                replies[path] = _read(connection, command)
+            except TimeoutError:
+                silent.append(pid)
+            except (OSError, GossipError):
+                pass  # the process exited, or runs a release that lacks this query or protocol version
+    return replies, sorted(silent)
+
+
+def _send_request(path: Path, command: Fields) -> socket.socket:
+    """Send a command to a process. Raises `TimeoutError` if it hangs, and `OSError` if it is gone."""
+    connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+    try:
+        connection.settimeout(REPLY_TIMEOUT)
+        with short_path(path) as short:
+            connection.connect(short)
+        connection.sendall(json.dumps(command).encode("ascii") + b"\n")
+    except (BlockingIOError, ConnectionRefusedError) as error:
+        connection.close()
+        if isinstance(error, BlockingIOError) or has_listener(path):  # the listen backlog is full
+            raise TimeoutError from None
+        raise
+    except BaseException:
+        connection.close()
+        raise
+    return connection
+
+
+def _read(connection: socket.socket, command: Fields) -> list[Fields]:
+    """Read the rows of a reply. Raises the errors of `query`."""
+    with connection.makefile("rb") as lines:
+        header = _read_line(lines)
+        if header.get("version") != VERSION:
+            raise GossipError(
+                f"the node uses admin protocol version {header.get('version')}; use a matching CLI"
+            )
+        if header.get("error") == GroupNotCreated.__name__:
+            raise GroupNotCreated(str(command.get("group")))
+        if "error" in header:
+            raise GossipError(header["message"])
+        return [_read_line(lines) for _ in range(header["rows"])]
+
+
+def _read_line(lines: IO[bytes]) -> Any:
+    line = lines.readline()
+    if not line.endswith(b"\n"):
+        raise ConnectionResetError("incomplete reply")
+    return json.loads(line)
