@@ -1,7 +1,9 @@
 """Announces this node's new address to a few peers, until one acks.
 
 A peer believes the move only after it has probed the old address in vain, or a clone could move its original.
-The same peers are therefore greeted repeatedly, before others are tried at longer intervals.
+The same `Config.fanout` peers are therefore greeted every `Config.probe_timeout_min`. After
+`ANNOUNCEMENTS_PER_PEER` attempts, the node picks other peers and doubles the interval, up to
+`Config.seed_interval`.
 """
 
 from __future__ import annotations
