@@ -8,6 +8,9 @@ ICMP is easy to forge, so a report must quote the header of a recently sent data
 
 Reports with a shorter quote are ignored, and valid ones are rate-limited. Rejection costs only a header
 check.
+
+"Recently" means among the last `WINDOW` sequence numbers. Some systems quote only the UDP header, so their
+reports never count. A wildcard receiver counts only for seeds and dead nodes, never for live nodes.
 """
 
 from __future__ import annotations

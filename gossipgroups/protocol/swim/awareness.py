@@ -2,6 +2,10 @@
 
 The score is a saturating counter that falls on successful probes and rises on evidence that the local node is
 slow. Probe intervals and timeouts are multiplied by `1 + score`.
+
+The score runs from 0 to `Config.awareness_limit`. A successful periodic probe subtracts 1. A periodic probe
+that fails silently adds 1 per relay that sent no nack, or 1 if there were no relays. Each refutation adds 1,
+as does each stall that is longer than `Config.probe_timeout`.
 """
 
 from __future__ import annotations

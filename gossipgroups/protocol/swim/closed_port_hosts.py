@@ -2,6 +2,13 @@
 
 Linux sends each destination a burst of six, then one per second (`icmp_ratelimit` in ip-sysctl; loopback is
 exempt). When a process with many nodes dies, most of its closed ports are therefore never reported.
+
+If `BURST` ports on a host were reported within `REPORT_LIFETIME`, directly or in accusations, the detector:
+
+- probes all live nodes on that host after each report;
+- accuses them as silent as soon as the direct ping times out;
+- accuses them as refused once they have been suspects for `Config.silent_timeout` minus
+  `Config.refused_timeout`.
 """
 
 from __future__ import annotations

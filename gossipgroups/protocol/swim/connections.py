@@ -10,6 +10,29 @@ Within a process, the node with the lowest id manages the connections.
 
 A connection that a proxy accepted, at either end, shows nothing about the process, although its closure
 triggers a probe. Separate connections, called checks, show whether a suspect is busy (`busy.py`).
+
+A listener that does not mark its handshakes can hide a proxy, unless that proxy is local
+(`transport/tcp/proxy.py`).
+
+**When a connection closes,** the node pings all of the listener's nodes and reconnects. If the new connection
+is refused, the node repeats the pings, because a dying process closes TCP slightly before UDP. From the
+refusal until one of the listener's nodes acks, each of them is declared dead when its UDP port is reported
+closed or a direct ping times out.
+
+**A closed-port report** may come from a firewall, so the node opens a new connection to the suspect's
+listener. If that succeeds, all closed-port reports count as silence for `Config.silent_timeout`, and the node
+keeps pinging the suspect so that the suspect can refute. If the suspect's listener is unverified, the node
+pings its own successors instead. If the firewall rejects those pings too, the connections to the successors
+expose it.
+
+Those pings cannot expose a firewall that rejects only the datagrams to the suspect. The node can then evict
+the suspect although it is running. The risk ends once the node has probed the suspect, which verifies its
+listener. Each join changes the order of probes, so among n nodes that can take up to 2n probe periods after
+the last join of any node.
+
+**Retries.** Pings to an unverified listener are repeated after 1 s, and that delay doubles every
+`PINGS_PER_STEP` attempts. The delay of a reconnect starts at `MIN_BACKOFF` and quadruples. Both stop growing
+at `MAX_BACKOFF`.
 """
 
 from __future__ import annotations

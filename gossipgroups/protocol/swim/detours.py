@@ -3,6 +3,9 @@
 If only one peer can reach a target, a random choice of relays usually misses it, and the target flaps between
 suspect and alive. Each suspicion therefore increases the number of relays until one succeeds, and that relay
 is preferred from then on. Suspicions that end in death count too, because the target may return.
+
+The number of relays grows by `GROWTH` at most six times, and returns to normal once a relay has succeeded. A
+target's state is discarded when it acks directly or leaves, or after `DETOUR_TTL` without use.
 """
 
 from __future__ import annotations

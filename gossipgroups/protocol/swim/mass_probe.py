@@ -12,6 +12,23 @@ Once most peers are suspects, mass probes repeat until none is left. The few sur
 must keep hearing each other for silence to count (`connectivity.py`). They also exchange their accusations
 directly, because gossip is mostly spent on the dead. Heavy loss looks similar, and mass probes would add to
 it, but it differs in that suspects refute.
+
+**Who is probed.** A mass probe pings up to `MASS_PROBE_SIZE` peers that the node has not accused, and those
+that ack are the *responders*. The node compares two counts: the responders plus itself, and the silent
+targets plus the suspects that it had already accused. If the first count is lower, it probes each silent
+target again, with one responder as the relay. Other peers do not count, however large the cluster is.
+
+**When.** Busy suspects do not count. A node starts a mass probe:
+
+1. at once, after two consecutive periodic probes have failed, if no relay replied or most nodes are suspects;
+2. when it has two or more suspects, and either a probe got nacks from fewer than half of its relays or the
+   last mass probe accused a peer;
+3. repeatedly, from when most nodes are suspects until no suspect is left or a suspect refutes. These mass
+   probes always use relays, and send the node's accusations to `KEPT_RESPONDERS` earlier responders.
+
+Heavy loss must not cause mass probes, so rules 2 and 3 wait until one probe period after the first suspicion,
+and until `QUIET_PERIODS` after any refutation. After that wait, a mass probe also ignores awareness. Mass
+probes under these two rules are at least half of `Config.silent_timeout` apart.
 """
 
 from __future__ import annotations

@@ -8,6 +8,10 @@ and one period at most.
 If live sets or clocks differ, this degrades to SWIM's random probing. Nodes synchronise by adopting the
 highest clock they receive. The clock affects only scheduling, never timeouts. No received clock can postpone
 a probe, or raise the rate above `MAX_RATE` probes per period plus a burst of one.
+
+After round r, the next round is r + 1 + awareness, or r + 1 once the probe succeeds. When the live set or the
+clock changes, r advances to at least the clock's current round. A new target that is due later in an already
+completed round is probed too.
 """
 
 from __future__ import annotations

@@ -3,6 +3,9 @@
 The timeout is the smoothed RTT over all peers plus a multiple of its mean deviation, clamped to the
 configured bounds. It rises quickly and decays slowly because a single peer may be much more distant than the
 rest. Late acks within one period are sampled too, so that the estimate can follow a network that slows down.
+
+The bounds are `Config.probe_timeout_min` and `Config.probe_timeout`, which is also the initial value. Only
+direct acks are sampled. The first sample becomes the mean, and half of it the deviation.
 """
 
 from __future__ import annotations
