@@ -1,4 +1,15 @@
-"""Keeps a flood of hosted members from delaying other rumours."""
+"""Keeps a flood of hosted members from delaying other rumours.
+
+A member is *hosted* if its id differs from its node's name and it is not a claim. A group's *backlog* counts
+the records of hosted members that a node has queued as rumours since the group last converged.
+
+If `LONG_QUEUE` rumours are queued, a further record of a hosted member goes behind all transmissions of other
+rumours. Among such records, those of groups with a backlog above `MAX_BACKLOG` go last. While any record is
+deferred in this way, a claim gets more transmissions. While any group has a backlog, the groups of claims
+exchange their own entries, even if the scope of the whole state stands in for the others.
+
+Releases up to 0.6.0 forward rumours without priorities.
+"""
 
 from __future__ import annotations
 
