@@ -2,6 +2,13 @@
 
 A round is a greeting, the reply with registers and hashes, and the ack behind it. The ack carries the peer's
 digest. It is judged at the end of the turn, once the registers that came with it have been merged.
+
+After the first ack, a long download continues with that seed alone. In a large cluster (`NODES_FOR_SOURCES`),
+a node that has received half a full reply continues from one random peer. It returns to the seeds after
+`Config.join_retry` without progress, and tries at most `MAX_SOURCES` peers.
+
+A download moves about 20 to 40 kB per round trip. On a link of at least 256 kbit/s, downloading a state of
+over 40 kB transfers at most 2.5 times its size. A smaller state comes from up to two seeds at once.
 """
 
 from __future__ import annotations

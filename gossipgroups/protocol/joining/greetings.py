@@ -3,6 +3,12 @@
 A greeting is a ping that names its receiver, and echoes that peer's cookie if it has just sent one. Until
 this node has joined, each also requests the state. On a slow link, the copies would queue behind each other,
 and their duplicates would look like the end of the download.
+
+A starting node greets `MAX_ASKED_SEEDS` at a time, as many more at each retry, and all if one is joining
+itself. A reply counts as *arriving* after the greeting and after each of its datagrams, for
+`Config.join_retry` or twice the cookie's round trip, whichever is longer. Meanwhile the node does not retry,
+starts no repair, echoes no unsolicited cookie, and answers only the `Buckets` of greetings. A `Repair` that
+fills less than half a datagram does not extend that time, because it ends a reply or belongs to none.
 """
 
 from __future__ import annotations

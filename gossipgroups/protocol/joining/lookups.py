@@ -5,6 +5,10 @@ through them are a second cluster, which runs every job again.
 
 One node that finds them is enough. Nodes therefore take turns, `SEED_SEEKERS` at a time in the order of the
 live set, so that the rate of lookups does not grow with the cluster.
+
+The node at index i of n first resolves the seeds after floor(i / `SEED_SEEKERS`) intervals, and then every
+ceil(n / `SEED_SEEKERS`) intervals. The interval begins as `lost_seed_interval`. A long stall also causes a
+lookup (`absences.py`).
 """
 
 from __future__ import annotations

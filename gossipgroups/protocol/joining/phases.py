@@ -7,6 +7,13 @@ Invariants:
 - A hidden node would block a round of convergence, so a peer's `Acks` or `AckRequest` ends the hiding.
 
 The leave is not a phase. It can occur in any of them, and its only record is the node's own register.
+
+Every phase answers pings and repairs, and emits events. A closed port or a death report can still make a
+hidden node probe or accuse a peer, and so reveal its register.
+
+A `JOINED` node gossips repaired registers. A `NEW` or `UNJOINED` node does so only once an ack has matched
+the local digest. A restarted seed therefore does not gossip the state that it downloads, unless a new node
+reached that seed first.
 """
 
 from __future__ import annotations
