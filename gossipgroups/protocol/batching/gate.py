@@ -7,6 +7,33 @@ so a batch lasts as long as a round, whatever the rate, the size of the cluster 
 
 Starved scopes are released together, because operations execute in order. The gate affects only timing.
 Failures, claims and nodes of older releases ignore it, and merely restart the round.
+
+**When a scope is starved.** Once a group's scope has been open for longer than `Config.settle_retry`, the
+node counts the further changes of its view, and the third starves it. The root scope is starved likewise by
+changes of the live set. No scope is starved while the node is fetching the state.
+
+**What is held.**
+
+- A join, leave, creation or deletion in a starved group.
+- An update in that group, although it is visible locally. It is written when the held operations are
+  released, or with the next batch after that.
+- Any other operation or blocking getter behind a held operation, so that calls keep their order.
+- If the root scope is starved: the changes of all groups, a stop, and a greeting that would announce a new
+  node. A node whose stop is held already answers requests as gone.
+
+A failure, a claim and a renewal of a majority lease are never held. A node releases its held operations when
+its membership lease expires, or when it announces its stop.
+
+**For how long.** With R as the mean round trip, the *limit* of a hold is max(0.4 · `leave_timeout`, min(24 R,
+`convergence_deadline` / 4)). A stop is held for at most 0.4 · `leave_timeout`. A node releases everything at
+the earliest of these times, and then holds nothing for `Config.settle_retry`:
+
+- R + 2 · `settle_pace` after all starved scopes have converged, when all nodes know that;
+- when a round restarts after half of the limit has passed, because peers have then released their changes;
+- at the limit.
+
+Releases up to 0.7.0 hold their changes only above fixed rates: ten starts and stops, or 100 joins and leaves
+of hosted members a second. Their slower streams still starve a group.
 """
 
 from __future__ import annotations

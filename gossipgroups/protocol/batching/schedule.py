@@ -5,6 +5,15 @@ converge, which would delay joins and leaves. All nodes therefore write their up
 synchronised by the probe clock. The views converge shortly afterwards and are stable until the next batch.
 
 The schedule affects only timing: clock skew costs extra datagrams, but not correctness.
+
+Among n nodes, a burst of `BURST_DELIVERIES` / n updates is not batched, but at least `UNBATCHED_BURST` and at
+most `SMALL_CLUSTER_BURST`.
+
+If `Config.settle_retry` exceeds a third of `Config.gossip_interval`, as with `wan`, batches *overlap*:
+several are in flight at once. A group then rarely converges between two renewals of a majority lease. With R
+as a sixth of that lease, a renewal therefore waits for convergence only if it is queued in the first R of
+every 4.3 R on the probe clock. All nodes thus pause their renewals together, which lets other claims
+converge. The pause delays a ticket or its votes, but rarely both.
 """
 
 from __future__ import annotations

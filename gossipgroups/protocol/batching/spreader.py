@@ -6,6 +6,10 @@ losses, because retransmitting this many updates would be too expensive.
 
 Each batch has its own tree, and datagrams do not name it. On a slow network, several batches are in flight at
 once, so a node forwards an update along each recent tree that explains who sent it.
+
+A tree explains an update if its path from the update's owning node arrives through the datagram's sender. The
+recent trees go back twice `Config.settle_retry` per tree level. If none explains the update, the node uses
+the current tree.
 """
 
 from __future__ import annotations

@@ -6,6 +6,9 @@ merge. The member is then *displaced* from the view until its node rewrites the 
 
 The application still sees a displaced member, until the group's next report at the latest. That report is
 normally correct, because it needs the acknowledgement of the member's node, which restores the member first.
+
+No event is emitted for a member that is restored by then. The report also waits while a suspect holds the id
+of an unsuspected node's member.
 """
 
 from __future__ import annotations

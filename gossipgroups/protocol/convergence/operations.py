@@ -6,6 +6,9 @@ exactly once. An accepted operation completes when every scope that it changed o
 Its outcome states whether they all converged before their deadlines.
 
 An accepted join still fails if another node wins the member id first, unless the application has since left.
+
+The ack of a probe counts for the joins that were queued when it arrived. A read waits only for the operations
+before it.
 """
 
 from __future__ import annotations

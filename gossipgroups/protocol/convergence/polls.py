@@ -6,6 +6,16 @@ of a node is not polled while other suspects are silent: each of their deaths re
 until every node has verified that death.
 
 Invariant: polling never changes a stamp or a bitmap, so it affects liveness but not safety.
+
+**Timers.** A node polls its parent if a scope is still open `Config.settle_retry` after its last change. A
+node that lacks acknowledgements from its descendants is blocking the cluster, so it polls them sooner
+(`SUBTREE_RETRY_FACTOR`). Retries back off with a jitter of 25 %, and also go to one random live node and one
+random missing node. A parent is also probed from the second retry, and a missing child from the fifth,
+because suspects need not acknowledge.
+
+The pause after the loss of a node applies from `tracker.MIN_NODES_TO_SKIP_POLLS` nodes. For up to
+`Config.silent_timeout`, they send no `AckRequest` and probe no parent. Machines that are lost together
+therefore tend to be reported together.
 """
 
 from __future__ import annotations
@@ -102,7 +112,11 @@ class Poller:
         return [self._live.ids[neighbour] for neighbour in overdue]
 
     def laggards(self, now: float) -> list[NodeId]:
-        """Return the few nodes whose acknowledgements are all that a repeated poll, due now, still lacks."""
+        """Return the few nodes whose acknowledgements are all that a repeated poll, due now, still lacks.
+
+        The statistic "awaited" names them. Missing acknowledgements count only if there are at most
+        `MAX_LAGGARDS`, and they are at most half of the live set.
+        """
         laggards, most = 0, min(MAX_LAGGARDS, len(self._live) // 2)
         for scope in self._late_scopes(now):
             progress = self._rounds.scopes[scope]

@@ -3,6 +3,9 @@
 Replaying a group's events yields its last reported view, and reports never go back in time. A change that
 misses its deadline is reported with `converged=False`. A group's creation is reported before its members
 join, and its deletion after they leave.
+
+The deadline is `Config.convergence_deadline`. A scope that has missed it stays open, and `settle()` waits for
+it with a new deadline.
 """
 
 from __future__ import annotations

@@ -7,6 +7,15 @@ pings the peers that it still considers live, piggybacking its own register.
 
 A silent peer has either exited or is unreachable. It is assumed to have exited only if most peers are
 accounted for, so that leavers that reach nobody but each other keep trying.
+
+A round pings up to `PINGS_PER_ROUND` peers, every `Config.probe_timeout_min`. The leaver stops waiting for a
+peer that acks, leaves, dies or has a closed port. The leave is confirmed when the root scope converges, or
+when fewer than half of the peers remain and each of them has ignored `MAX_ATTEMPTS` pings. Otherwise the
+leaver keeps trying until `Config.leave_timeout`. An unreachable peer learns of the leave by gossip, or
+reports the leaver as failed.
+
+The total work is quadratic in the number of leavers, so a hundred or more leavers that share one core can
+still reach `Config.leave_timeout`. These leavers then stop without a warning.
 """
 
 from __future__ import annotations
