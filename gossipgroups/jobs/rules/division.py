@@ -39,6 +39,9 @@ class Division:
 
         Penalties come and go while any shard raises, so they must look like neither departures nor arrivals.
         A new candidate counts once it would get its share, and a suspect gains nothing.
+
+        The successors are therefore the steady and the failed candidates, and the new ones only while no
+        candidate is steady.
         """
         healthy = Tier.STEADY if self.has_tier(Tier.STEADY) else Tier.NEW
         return {node_id for node_id, one in self.candidates.items() if one.tier in (healthy, Tier.FAILED)}

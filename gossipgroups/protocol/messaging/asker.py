@@ -9,6 +9,29 @@ A request waits in the queue of its topic, and gets its number and slot when it 
 A node is *cut off* if its register lists no key that this node may use. The register may be outdated, so such
 a node gets a `PROBE` instead of a new request, which fails only if the node stays silent. A request that was
 sent earlier stays open, because its handler may be running and the key may return.
+
+The `PROBE` is repeated without backoff. An unsent request ends as "unsupported" once `KEY_PROBES` consecutive
+transmissions are unanswered, if at least one of them followed the call.
+
+A node that has stalled for over `Config.probe_timeout` also sends a `PROBE` before its first request to a
+job's owner, and holds the request until the owner answers. It does so for three
+`Config.convergence_deadline`s after the stall.
+
+The retransmission timeout is the larger of the ack timeout and three RTTs, and doubles up to
+`Config.probe_period`.
+
+**Slots.** A request stays open until it has an outcome. A node has 64 slots for open requests to each
+recipient, and reserves the last eight, so that one slow handler, shard or shard key cannot take them all. The
+only recipient of a call counts as its key, if it is a hosted member.
+
+    open requests    a further request is sent
+    up to 55         always
+    56 or 57         if its topic, its shard or its key has no open request
+    58 or 59         if its topic or its shard has none
+    60 to 63         if its topic has none
+
+The other requests wait, in one queue for each topic, shard and recipient. A queue takes `MAX_UNSENT`
+requests, and then as many again whose keys are not in it yet. Any further request is refused as busy.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 A routed request is an `Ask` with the empty topic, for which no application can have a handler. Its value is
 an envelope. Release 0.3.0 therefore answers "no handler", and needs no new message.
+
+After a refusal, the owner is looked up again with a backoff from `RETRY_DELAY`. If the lookup finds the same
+owner, that owner is asked again with a slower backoff, from `REPEAT_DELAY`.
 """
 
 from __future__ import annotations
