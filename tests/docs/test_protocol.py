@@ -382,7 +382,6 @@ def test_every_field_named_in_the_text_exists() -> None:
     named = set(re.findall(r"(?<![.\w])[a-z]+(?:_[a-z]+)+\b", prose))  # no modules
     known = {field.name for field in fields(Config)} | {"digest_size", "join_timeout"}
     known |= {"max_moves", "min_members"}  # options of a job
-    known |= {"on_ready", "start_alone"}  # options of a coordinator
     known |= {name for names in REGISTER_FIELDS.values() for name in names}
     assert {"probe_period", "settle_retry", "forget_after"} <= named <= known
 
@@ -420,6 +419,11 @@ def test_version_table_ends_with_current_version() -> None:
     versions = [int(row[0]) for row in _table("version", "first release", "introduced")]
     assert versions == list(range(PROTOCOLS >> 4, PROTOCOLS % 16 + 1))
     assert f"`{PROTOCOLS:#x}`" in DOCUMENT
+
+
+def test_room_for_further_versions_matches_code() -> None:
+    room = ("no", "one", "two", "three", "four")[15 - PROTOCOLS % 16]
+    assert f"{room} more protocol version" in " ".join(DOCUMENT.split())
 
 
 def test_probe_order_table_matches_code() -> None:
