@@ -3,6 +3,25 @@
 A shard that raises everywhere gives every member a penalty. The tiers then no longer tell a member that works
 from one on which everything raises, and the latter would keep its share idle. Shards must still move to it
 once, because until then it looks like any new member that has met only the poisoned shard.
+
+For example, shard 0 has raised on alice and on bob, and bob is broken. Shard 5 moves to bob, raises, and
+waits there for a retry. Alice covers for bob once all of these have been true for `HOLD_UP_TIME`:
+
+- Both have a penalty.
+- Bob runs no shard. At least one of the shards that wait on him has not raised on alice during her current
+  penalty. Here, that is shard 5.
+- Alice runs a shard that has not raised on her during that penalty.
+
+She then takes over shard 5, and shard 0 if it waits on bob too. She stops covering when any of these happens:
+
+- Bob no longer publishes a penalty, or is no longer a candidate. If his penalty has ended, he is offered his
+  share again.
+- Bob runs all the shards that he had waited for, which shows that he was only slow to start them.
+- Her own penalty ends, or a shard raises on her that had not done so during that penalty.
+- She runs no shard, apart from those that have raised on her.
+
+Bob needs no support for this. A member on 0.9.0 or earlier does not cover, so beside only such members, bob
+keeps his share idle until another member's penalty ends, which can take 256 s.
 """
 
 from __future__ import annotations

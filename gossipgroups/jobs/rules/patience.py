@@ -3,6 +3,18 @@
 The wait doubles after each miss, so that a job starts even if every member's event loop is slow. A shard is
 idle meanwhile, so a node whose loop is the only slow one *stands back* before its wait becomes long: it takes
 a penalty, and so gains only the shards for which no other member has room.
+
+The wait begins at 1 s, and grows up to an hour. A node stands back after three misses in a row, if no other
+caller has missed a grant meanwhile. It stops standing back when any of these happens:
+
+- It starts a shard.
+- Another member gives a shard back, which shows that this member is not the only slow one.
+- Its loop recovers, by passing a trial of 4 s. The node wakes the loop every second. If any response takes
+  4 s or more, the loop counts as blocked, and the trial begins again.
+
+After a recovery, the loop gets 4 s to start the next shard, however far the wait had doubled. If it takes
+longer, the node stands back again at once. The next trial then lasts 16 s, and every later one 64 s. A
+successful start resets the wait to 1 s, and the trial to 4 s.
 """
 
 from __future__ import annotations

@@ -1,6 +1,17 @@
 """Executes `ask` calls, and passes received requests to the application's handlers with backpressure.
 
 Each handler has its own queue, so that one that hangs delays neither other handlers nor events.
+
+A handler runs a limited number of calls at once, and hung calls could occupy all of those places. With the
+default `concurrency`, two kinds of request may therefore exceed the limit:
+
+- A request for a shard without a running call always starts.
+- A request for a shard key without a running call starts while the handler is running fewer than
+  `MAX_RUNNING_WHILE_ASKING` calls.
+
+A call is overdue `Config.drain_timeout` after its asker's timeout. It is then abandoned as soon as another
+request needs its place. An abandoned call may still occupy a thread, so once a handler has `MAX_ABANDONED`
+that have not ended, further overdue calls keep their places.
 """
 
 from __future__ import annotations
