@@ -29,6 +29,10 @@ class Entry:
     attributes: dict[str, str] = field(default_factory=dict)
     """The description of each attribute, which is empty if it has none."""
     methods: list[Entry] = field(default_factory=list)
+    inherited: set[str] = field(default_factory=set)
+    """The members that the entry of a base class describes."""
+    base: str = ""
+    """The nearest base class that has an entry, if it describes any attributes."""
 
 
 @cache
@@ -37,7 +41,13 @@ def _package() -> griffe.Module:
 
 
 def _resolved(found: griffe.Object | griffe.Alias) -> griffe.Object:
-    return found.final_target if found.is_alias else found
+    """Return the object behind an alias. An override without a docstring stands for what it overrides."""
+    source = found.final_target if found.is_alias else found
+    if source.docstring is None and source.parent is not None and source.parent.is_class:
+        for base in source.parent.mro():
+            if source.name in base.members and base.members[source.name].docstring is not None:
+                return base.members[source.name]
+    return source
 
 
 def find(path: str) -> griffe.Object:
@@ -80,7 +90,11 @@ def _function_entry(title: str, source: griffe.Function, called_as: str) -> Entr
 def _class_entry(path: str, source: griffe.Class) -> Entry:
     name = source.name
     entry = Entry(name, source, sections_of(source))
-    members = {} if name in WITHOUT_MEMBERS else dict(_public_members(path, source))
+    listed_bases = [base for base in source.mro() if any(each.endswith(f".{base.name}") for each in _LISTED)]
+    entry.inherited = {key for base in listed_bases for key in base.all_members if not key.startswith("_")}
+    if any(source.all_members[key].is_attribute for key in entry.inherited):
+        entry.base = listed_bases[0].name
+    members = {} if name in WITHOUT_MEMBERS else dict(_public_members(path, source, entry.inherited))
     attributes = {key: member for key, member in members.items() if member.is_attribute}
     if name not in WITHOUT_FIELDS:
         entry.attributes = {key: _description(source, key, member) for key, member in attributes.items()}
@@ -99,15 +113,10 @@ def _class_entry(path: str, source: griffe.Class) -> Entry:
     return entry
 
 
-def _public_members(path: str, source: griffe.Class) -> Iterator[tuple[str, griffe.Object]]:
-    """Yield the members, except for those that the outline lists or that a listed base class describes."""
-    described = {
-        name
-        for base in source.mro()
-        if any(listed.endswith(f".{base.name}") for listed in _LISTED)
-        for name, member in base.all_members.items()
-        if member.is_function
-    }
+def _public_members(
+    path: str, source: griffe.Class, described: set[str]
+) -> Iterator[tuple[str, griffe.Object]]:
+    """Yield the members, except for those that the outline lists or that are `described` elsewhere."""
     for name, found in source.all_members.items():
         member = _resolved(found)
         is_hidden = member.docstring is not None and ":meta private:" in member.docstring.value
@@ -176,7 +185,7 @@ def gaps_of(entry: Entry) -> Iterator[str]:
 
     described = in_backticks | arguments | {name for name, meaning in entry.attributes.items() if meaning}
     for name in dict.fromkeys([*entry.parameters, *entry.attributes]):
-        if name not in described:
+        if name not in described | entry.inherited:
             yield f"{entry.title} does not describe `{name}`"
     for name in sorted(arguments - set(entry.parameters) | attributes - set(entry.attributes)):
         yield f"{entry.title} describes `{name}`, which it does not have"

@@ -86,6 +86,8 @@ class _Writer:
                 yield from self.section(section)
         if _SECTION.attributes not in kinds:
             yield from self._attributes(entry)
+        if entry.base:
+            yield self._with_links(f"It also has the attributes of `{entry.base}`.")
 
         for method in entry.methods:
             yield from _Writer(self._file, method.title).entry(method, level + 1)
