@@ -246,7 +246,7 @@ class Config:
         )
 
     def but(self, **changes: Any) -> Self:
-        """Return a copy with some fields changed. Raises `InvalidValue` if a value is out of range."""
+        """Return a copy with `changes` to its fields. Raises `InvalidValue` if a value is out of range."""
         unknown = set(changes) - {field.name for field in fields(self)}
         if unknown:
             from difflib import get_close_matches  # noqa: PLC0415 - most programs never get here

@@ -131,7 +131,7 @@ def first_exception(error: BaseException) -> BaseException:
 
 
 class GossipError(Exception):
-    """Base class for this library's errors."""
+    """Base class for this library's errors. For remedies, see docs/troubleshooting.md#errors."""
 
     def __reduce__(self) -> tuple[object, ...]:
         # Default unpickling calls the class with the message, but most subclasses take other arguments.
@@ -147,7 +147,7 @@ def _unpickle(
 
 
 class GroupAlreadyExists(GossipError):
-    """The group already exists in the local view."""
+    """The group `group_id` already exists in the local view."""
 
     def __init__(self, group_id: str) -> None:
         super().__init__(f"group {group_id!r} already exists; join it, or choose another name")
@@ -155,7 +155,7 @@ class GroupAlreadyExists(GossipError):
 
 
 class GroupNotCreated(GossipError):
-    """The group does not exist in the local view."""
+    """The group `group_id` does not exist in the local view."""
 
     def __init__(
         self, group_id: str, *, advice: str = "create it first, or join it with create=True"
@@ -165,7 +165,7 @@ class GroupNotCreated(GossipError):
 
 
 class GroupNotEmpty(GossipError):
-    """The group to delete still has members."""
+    """The group `group_id` cannot be deleted, because it is not empty. `members` is their number."""
 
     def __init__(self, group_id: str, members: int) -> None:
         super().__init__(
@@ -176,7 +176,7 @@ class GroupNotEmpty(GossipError):
 
 
 class MemberAlreadyJoined(GossipError):
-    """A live node has already joined the group with this member id."""
+    """A live node has already joined the group `group_id` with this `member_id`."""
 
     def __init__(self, group_id: str, member_id: str, *, where: str = "") -> None:
         where = where or "on a live node; use another member id, or wait for it to leave"
@@ -186,7 +186,7 @@ class MemberAlreadyJoined(GossipError):
 
 
 class MemberNotJoined(GossipError):
-    """The member is not in the group, or belongs to another coordinator."""
+    """The member `member_id` is not in the group `group_id`, or belongs to another coordinator."""
 
     def __init__(
         self,
@@ -207,7 +207,7 @@ class MemberNotJoined(GossipError):
 
 
 class WatchCallbackNotFound(GossipError):
-    """The callback is not registered for this group."""
+    """This `callback` is not registered for the group `group_id`."""
 
     def __init__(self, group_id: str, callback: object) -> None:
         name = name_of(callback) if callable(callback) else shortened(callback)
@@ -224,9 +224,14 @@ class WatchCallbackNotFound(GossipError):
 
 
 class SeedsUnreachable(GossipError):
-    """No seed responded in time with a known key or, if `received` is not 0, only part of its state did.
+    """No seed responded in time with a known key, or only part of its state arrived.
 
-    `key_id` is the key with which a node answered, if this one lacks it, and otherwise `None`.
+    Attributes:
+        seeds: The seeds that were tried.
+        seconds: How long the start waited.
+        received: The number of records that the node had when it gave up a download, or 0 if the start failed
+            for another reason.
+        key_id: The id of the key with which a node answered, if this node lacks it, and otherwise `None`.
     """
 
     key_id: str | None = None  # for an error that 0.9.0 has pickled
@@ -289,7 +294,7 @@ def describe_unreachable(error: SeedsUnreachable, *, silence: str, advice: str) 
 
 
 class LimitExceeded(GossipError):
-    """A size or count would exceed its limit. Nothing was sent."""
+    """The `size` or count of `what` would exceed its `limit`. Nothing was sent."""
 
     def __init__(
         self, what: str, size: int, limit: int, unit: str = "bytes", advice: str = "use a smaller one"
@@ -301,11 +306,11 @@ class LimitExceeded(GossipError):
 
 
 class InvalidValue(GossipError, ValueError):
-    """An argument is invalid."""
+    """An argument is invalid. This is also a `ValueError`."""
 
 
 class UnknownKey(GossipError):
-    """The key ring has no key with this id."""
+    """The key ring has no key with the id `key_id`. `held` has the available ids."""
 
     def __init__(self, key_id: str, held: tuple[str, ...]) -> None:
         super().__init__(f"unknown key {key_id!r} (available: {', '.join(held) or 'none'}); add it first")
@@ -314,7 +319,10 @@ class UnknownKey(GossipError):
 
 
 class KeyInUse(GossipError):
-    """The key is still used for encryption by live `nodes`, or is the ring's first key if there are none."""
+    """The key `key_id` cannot be removed, because the live `nodes` still encrypt with it.
+
+    `nodes` is empty if the key is the first in this node's own ring.
+    """
 
     def __init__(self, key_id: str, nodes: tuple[str, ...]) -> None:
         cause = f"in use by live node(s) {name_list(nodes)}" if nodes else "it is used for encryption"
@@ -324,7 +332,7 @@ class KeyInUse(GossipError):
 
 
 class KeyNotHeld(GossipError):
-    """Live `nodes` lack the key, so they could not decrypt datagrams encrypted with it."""
+    """The live `nodes` lack the key `key_id`, so they could not decrypt datagrams encrypted with it."""
 
     def __init__(self, key_id: str, nodes: tuple[str, ...]) -> None:
         super().__init__(
@@ -339,7 +347,12 @@ Failure = Literal["error", "no handler", "busy", "unsupported", "gone", "timeout
 
 
 class AskFailed(GossipError):
-    """`ask_owner` got no value. `outcome` is one of those in `Replies.failed`, or "no owner"."""
+    """`ask_owner` got no value.
+
+    Attributes:
+        outcome: One of the outcomes in `Replies.failed`, or "no owner".
+        detail: Text for people about the cause, which may be empty.
+    """
 
     def __init__(self, what: str, outcome: str, member_id: str | None, detail: str) -> None:
         self.outcome: Failure | Literal["no owner"] = cast(Failure, outcome)

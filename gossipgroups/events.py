@@ -11,24 +11,26 @@ from typing import Any, Literal
 from gossipgroups.protocol.ids import Address, NodeId
 
 Reason = Literal["left", "failed", "deleted", "replaced", "unknown"]
-"""Why a member left.
-
-- `left`: it left, or its coordinator stopped.
-- `failed`: its node failed.
-- `deleted`: its group was deleted.
-- `replaced`: another running process joined with the id of one of this coordinator's members.
-- `unknown`: the watch began during the change, or missed events and is receiving only the net changes.
-"""
+"""Why a member left. `MemberLeftGroup` describes each reason."""
 
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """Base class for all events."""
+    """Base class for all events, which are frozen dataclasses.
+
+    Ignore unknown types of event, because later releases may add some. Each callback gets its own copy of an
+    event's `capabilities`. Streams share one copy, so do not modify it.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class GroupEvent(Event):
-    """A group changed. `converged` is true if every live node had the same view of the group by then."""
+    """Base class for the changes of a group.
+
+    Attributes:
+        group_id: The group that changed.
+        converged: Whether every live node had this view of the group by then; see docs/concepts.md#events.
+    """
 
     group_id: str
     converged: bool
@@ -36,7 +38,7 @@ class GroupEvent(Event):
 
 @dataclass(frozen=True, slots=True)
 class MemberJoinedGroup(GroupEvent):
-    """A member joined a group. `address` is its coordinator's address."""
+    """The member `member_id` joined with `capabilities`, on the node with the gossip `address`."""
 
     member_id: str
     capabilities: Any = field(default=None, compare=False)
@@ -45,7 +47,17 @@ class MemberJoinedGroup(GroupEvent):
 
 @dataclass(frozen=True, slots=True)
 class MemberLeftGroup(GroupEvent):
-    """A member is no longer in a group."""
+    """The member `member_id` is no longer in the group, for a `reason`.
+
+    - `left`: it left or was removed, its coordinator stopped, or its membership lease expired.
+    - `failed`: its node crashed or is unreachable.
+    - `deleted`: the group was deleted by a process that saw it as empty, for example because that process had
+      not yet seen the member's join.
+    - `replaced`: another running process took the id of one of this coordinator's members, for example during
+      a partition or a pause.
+    - `unknown`: the watch began during the change, or has missed events, so it knows only that the member is
+      gone.
+    """
 
     member_id: str
     reason: Reason
@@ -53,7 +65,7 @@ class MemberLeftGroup(GroupEvent):
 
 @dataclass(frozen=True, slots=True)
 class MemberCapabilitiesUpdated(GroupEvent):
-    """A member's capabilities changed."""
+    """The member `member_id` has new `capabilities`."""
 
     member_id: str
     capabilities: Any = field(default=None, compare=False)
@@ -71,7 +83,16 @@ class GroupDeleted(GroupEvent):
 
 @dataclass(frozen=True, slots=True)
 class NodeEvent(Event):
-    """A node's status changed in the local view. Other nodes may see this at a different time, or never."""
+    """Base class for the changes of a node's status in the local view.
+
+    Other nodes may see the change at a different time, or never. Once a stopping coordinator has announced
+    its own leave, it emits no more events about other nodes.
+
+    Attributes:
+        node_id: The node's `NodeId`.
+        name: The member id of its coordinator.
+        address: Its gossip `Address`.
+    """
 
     node_id: NodeId
     name: str
@@ -105,7 +126,10 @@ class NodeLeft(NodeEvent):
 
 @dataclass(frozen=True, slots=True)
 class AddressUnreachable(NodeEvent):
-    """Peers cannot reach the local node at its advertised address."""
+    """Peers cannot reach the local node at its advertised address.
+
+    See docs/troubleshooting.md#addressunreachable.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,6 +154,6 @@ class Reconnected(NodeEvent):
 
 @dataclass(frozen=True, slots=True)
 class EventsLost(Event):
-    """The reader of a stream was too slow: `count` events were dropped here."""
+    """A stream's reader was too slow: `count` events were dropped here. Resynchronise with `get_members`."""
 
     count: int

@@ -17,15 +17,16 @@ OwnedKey: TypeAlias = str | bytes | int | UUID
 
 
 def owner(members: Iterable[str] | Mapping[str, float], key: OwnedKey) -> str | None:
-    """Return the member that owns `key`, or `None` if no member has a positive weight.
+    """Return the *hash owner* of a key among the members, or `None` if none has a positive weight.
 
     Processes with the same member list agree on the owner; during a partition, each side picks its own. When
-    a member joins or leaves, only that member's keys move (rendezvous hashing). This is not the member that
-    runs a job or shard; see `runners`.
+    a member joins or leaves, only that member's keys move (rendezvous hashing). **The hash owner need not be
+    the member that runs a job or shard,** which `runners` returns and `ask_owner` reaches.
 
-    - `members`: the result of `get_members`, or a mapping from member to weight. Members own keys in
-      proportion to their weights.
-    - `key`: any text or bytes, such as a job name. An `int` or `UUID` has the same owner as its `str()`.
+    Args:
+        members: The result of `get_members`, or a mapping from member to weight, such as
+            `{"host-1": 2, "host-2": 1}`. Members own keys in proportion to their weights.
+        key: Any text or bytes. An `int` or `UUID` has the same owner as its `str()`.
 
     Raises `InvalidValue` for invalid arguments, including negative or non-numeric weights.
     """
@@ -51,10 +52,11 @@ def owner(members: Iterable[str] | Mapping[str, float], key: OwnedKey) -> str | 
 
 
 def shard_of(key: OwnedKey, count: int) -> int:
-    """Return the shard in `range(count)` that a key belongs to, the same in every process and release.
+    """Return the shard in `range(count)` that `key` belongs to, the same in every process and release.
 
-    It is the key's BLAKE2b hash with a digest size of 8 bytes, read as a big-endian number, modulo `count`.
-    Text is encoded as UTF-8, and an `int` or `UUID` as its `str()`. Raises `InvalidValue`.
+    It is the key's BLAKE2b hash with a digest size of 8 bytes, read as a big-endian number, modulo `count`. A
+    key is text, which is encoded as UTF-8, or bytes. An `int` or `UUID` counts as its `str()`. Raises
+    `InvalidValue`.
     """
     if type(count) is not int or count < 1:
         raise InvalidValue(f"'count' must be a positive integer, got {shortened(count)}")

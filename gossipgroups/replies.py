@@ -21,7 +21,7 @@ else:
 
 @dataclass(frozen=True, slots=True)
 class Replies:
-    """The outcome of a call of `ask`. Each recipient's member id is in exactly one of the two dicts."""
+    """The outcome of a call of `ask`. Each recipient's member id is a key of either `values` or `failed`."""
 
     values: dict[str, Any]
     """What each handler returned."""
@@ -37,15 +37,19 @@ class Replies:
 class Target(Generic[State, ShardKey]):
     """The shard or single job that a request of `ask_owner` is for. It runs on this member.
 
-    A handler may declare the types that it expects, as in `Target[Cart, str]`. Both default to `Any`.
+    A handler may declare the types of `state` and `shard_key`, as in `Target[Cart, str]`. Both default to
+    `Any`.
     """
 
     key: str
-    """The job's key."""
+    """The job key, which tells the jobs of a group apart."""
     shard: int
-    """0 for a single job."""
+    """The shard's number, or 0 for a single job."""
     shard_key: ShardKey
-    """The key that selected the shard, if any, as it is in the `KeySet`. Without one, a UUID is text."""
+    """The asker's `shard_key`, or `None` if it passed none. With named keys, this is the matching entry of
+    the owner's `KeySet`: if the set holds the integer 17 and the asker passes "17", the handler gets the
+    integer. Without a `KeySet`, a UUID arrives as text.
+    """
     fencing_token: int
     """The token of the current run of the shard or named key."""
 
@@ -60,7 +64,7 @@ class Target(Generic[State, ShardKey]):
         )
 
     def with_state(self, state: State) -> Target[State, ShardKey]:
-        """Return a copy that has this state, as for a unit test of a handler."""
+        """Return a copy that has this `state`, as for a unit test of a handler."""
         return _TargetWithState(self.key, self.shard, self.shard_key, self.fencing_token, state)
 
 

@@ -20,8 +20,8 @@ from gossipgroups.runtime.handle import NodeHandle
 class Membership:
     """One join of a member, which lasts until the end of its block. Create it with `membership`.
 
-    `converged` is the result of the join. The block keeps running if the member is lost; see `reason`.
-    Entering waits for the leave of the id's previous block, or peers would see a restart only as an update.
+    Attributes:
+        converged: The result of the join.
     """
 
     def __init__(
@@ -46,7 +46,18 @@ class Membership:
 
     @property
     def reason(self) -> EndReason | None:
-        """Why the member is gone: "removed", "replaced", "expired", "stopped" or "left". Else `None`."""
+        """Why the member is gone, or `None` while it is in the group.
+
+        - "removed": `leave_group` or a limit removed the member.
+        - "replaced": another process won its id.
+        - "expired": the membership lease expired.
+        - "stopped": the coordinator stopped or crashed.
+        - "left": the block has ended.
+
+        A partition sets no reason, because the member returns with its node. A reason never changes once it
+        is set. If a renewal of the lease restores the coordinator's own member, the reason is still
+        "expired", and the end of the block still makes that member leave.
+        """
         self._check_entered()
         return self._ended.result() if self._ended.done() else None
 
@@ -57,7 +68,7 @@ class Membership:
         return self._ended.result()
 
     def block_until_gone(self, timeout: float | None = None) -> EndReason | None:
-        """Block a thread for up to `timeout` seconds until the member is gone, and return the `reason`."""
+        """Block a thread until the member is gone, and return the `reason`, or `None` after `timeout`."""
         self._check_entered()
         with suppress(TimeoutError):
             self._block(self._ended, timeout)
@@ -102,6 +113,7 @@ class Membership:
         self.__exit__()
 
     def _previous_leave(self) -> Future[bool] | None:
+        """Entering waits for this leave, or peers would see a restart only as an update."""
         self._handle.check_process()
         return self._handle.leaving.get(self._key)
 

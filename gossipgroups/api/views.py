@@ -45,12 +45,17 @@ class _ByMember(Mapping[str, Any]):
 class View:
     """The members of a group at one instant. Immutable, so any thread may keep and read it.
 
-    - `capabilities`: a mapping from each member to a fresh copy of its capabilities.
-    - `joined`, `left`: the difference from the previous view of the same stream. A member whose process was
-      replaced is in both. In the first view, all members have joined.
-    - `converged`: whether every live node had exactly this view.
-    - `busy`: the members whose processes are running but unresponsive, as seen by this node.
-    - `addresses`: a mapping from each member to the gossip address of its node.
+    Attributes:
+        group_id: The group.
+        members: The member ids.
+        capabilities: A mapping from each member to a fresh copy of its capabilities.
+        joined: The members that the stream's previous view lacked. In the first view, all have joined.
+        left: The members that have gone since that view. A member whose process has restarted is in both
+            `left` and `joined`, so handle `left` first.
+        converged: Whether every live node had exactly this view.
+        busy: The members whose processes are running but unresponsive, as seen by this node; see
+            docs/configuration.md#busy-processes.
+        addresses: A mapping from each member to the gossip `Address` of its node. `==` ignores it.
     """
 
     group_id: str
@@ -64,7 +69,10 @@ class View:
     _owners: Owners | None = field(default=None, init=False, repr=False, compare=False)
 
     def owner(self, key: OwnedKey) -> str | None:
-        """Return `gossipgroups.owner(self.members, key)`, but faster for repeated lookups."""
+        """Return `gossipgroups.owner(self.members, key)`, but faster for repeated lookups.
+
+        A busy member keeps its keys. The hash owner is unrelated to jobs.
+        """
         owners = self._owners
         if owners is None:
             owners = Owners(self.members)

@@ -36,7 +36,14 @@ FILE_BYTES = 65_536
 
 
 class KeyFile:
-    """A file with one key per line, the first of which encrypts. Coordinators reload it when it changes."""
+    """A file with one key per line, the first of which encrypts. Coordinators reload it when it changes.
+
+    Creating the object does not read the file. An I/O failure of a method raises `InvalidValue`, with the
+    path but no key material. The guide is docs/security.md#keys.
+
+    Attributes:
+        path: The file's absolute path.
+    """
 
     @hides_variables
     def __init__(self, path: str | os.PathLike[str]) -> None:

@@ -35,7 +35,10 @@ class Random(Protocol):
 
 
 class Address(NamedTuple):
-    """A UDP address: a numeric IPv4 or IPv6 host and a port."""
+    """A UDP address: a tuple of a numeric IPv4 or IPv6 `host` and a `port`.
+
+    `str(address)` is "10.0.0.5:7946" or "[::1]:7946", which is the format of seeds.
+    """
 
     host: str
     port: int

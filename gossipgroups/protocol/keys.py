@@ -44,7 +44,12 @@ Entropy = Callable[[int], bytes]
 
 
 class Key:
-    """A 256-bit secret key with a public `id`."""
+    """An encryption key, whose `secret` is 32 random bytes.
+
+    Attributes:
+        id: The key's public id, as four hexadecimal digits.
+        packed_id: The same id, as two bytes.
+    """
 
     __slots__ = ("_secret", "id", "packed_id")
 
@@ -59,7 +64,7 @@ class Key:
 
     @classmethod
     def generate(cls, entropy: Entropy) -> Key:
-        """Generate a key, as in `Key.generate(os.urandom)`."""
+        """Generate a key from a source of `entropy`, as in `Key.generate(os.urandom)`."""
         key = cls(entropy(KEY_BYTES))
         # One key in 65,536 collides with the id reserved for `PLAIN`.
         return cls.generate(entropy) if key.packed_id == PLAIN.packed_id else key
@@ -67,7 +72,7 @@ class Key:
     @classmethod
     @hides_variables
     def parse(cls, text: str) -> Key:
-        """Parse a base64-encoded key, or the word `plain` for `PLAIN`.
+        """Parse the base64 `text` of a key, or the word `plain` for `PLAIN`.
 
         Raises `InvalidValue`, whose message never includes the input.
         """
@@ -89,7 +94,7 @@ class Key:
 
     @property
     def text(self) -> str:
-        """The key as a line of a key file."""
+        """The key in base64, as in a key file."""
         return base64.b64encode(self._secret).decode("ascii")
 
     def __repr__(self) -> str:
@@ -127,11 +132,18 @@ class _Plain(Key):
 
 
 PLAIN: Key = _Plain()
-"""Represents unencrypted, and therefore unauthenticated, traffic in a key ring."""
+"""A pseudo-key that represents unencrypted, and therefore unauthenticated, traffic in a key ring.
+
+To enable encryption in a running cluster, start with `PLAIN` and the new key, and remove `PLAIN` last; see
+docs/security.md#enabling-encryption. Its `id` is "plain", and its `secret` raises `InvalidValue`.
+"""
 
 
 class KeyRing:
-    """An immutable list of keys. All decrypt, and the first one that a receiver accepts encrypts."""
+    """An immutable list of one node's `keys`: one to eight `Key` objects.
+
+    All of them decrypt, and the first one that a receiver accepts encrypts.
+    """
 
     __slots__ = ("keys",)
 
@@ -152,9 +164,9 @@ class KeyRing:
     @classmethod
     @hides_variables
     def parse(cls, text: str) -> KeyRing:
-        """Parse a key file: one key per line, primary key first, with `#` starting a comment.
+        """Parse the `text` of a key file: one key per line, primary key first, with `#` starting a comment.
 
-        Raises `InvalidValue` with the line number, or `LimitExceeded` if there are more than `MAX_KEYS`.
+        Raises `InvalidValue` with the line number, or `LimitExceeded` if there are more than eight keys.
         """
         keys = []
         for number, line in enumerate(text.splitlines(), 1):
@@ -177,12 +189,12 @@ class KeyRing:
 
     @property
     def accepts_plain(self) -> bool:
-        """Whether the ring also accepts unencrypted datagrams."""
+        """Whether the ring has `PLAIN`, and so accepts unencrypted datagrams."""
         return PLAIN in self.keys
 
     @property
     def packed_ids(self) -> bytes:
-        """The concatenated key ids, as advertised in a node register."""
+        """The concatenated binary ids, as a node advertises them."""
         return b"".join(key.packed_id for key in self.keys)
 
     @property
@@ -191,12 +203,12 @@ class KeyRing:
         return "".join(f"{key.text}  # {_label(key)}\n" for key in self.keys)
 
     def add(self, key: Key) -> KeyRing:
-        """Return a ring with `key` added for decryption only, or this ring if it already has the key."""
+        """Return a ring with `key` appended, or this ring if it already has the key."""
         return self if key in self.keys else KeyRing((*self.keys, key))
 
     @hides_variables
     def use(self, key_id: str) -> KeyRing:
-        """Return a ring with `key_id` as its primary key. Raises `UnknownKey`."""
+        """Return a ring with `key_id` first, as its primary key. Raises `UnknownKey`."""
         key = self._find(key_id)
         return KeyRing((key, *(other for other in self.keys if other is not key)))
 

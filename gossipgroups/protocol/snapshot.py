@@ -98,7 +98,15 @@ def _repr_with_hex_id(info: NodeInfo | MemberInfo) -> str:
 
 @dataclass(frozen=True, slots=True)
 class NodeInfo:
-    """A node as seen by this coordinator."""
+    """A node as seen by this coordinator.
+
+    Attributes:
+        node_id: Its `NodeId`, which is new at each start.
+        name: The member id of its coordinator.
+        address: Its gossip `Address`.
+        status: Its `Status`.
+        incarnation: Increases when the node refutes a suspicion or death, or changes its address or keys.
+    """
 
     node_id: NodeId
     name: str
@@ -106,7 +114,10 @@ class NodeInfo:
     status: Status
     incarnation: int
     key_ids: tuple[str, ...] = ()
-    """The node's key ids, primary key first. Empty without encryption."""
+    """The ids of the node's encryption keys, or none without encryption. The first is the key that it
+    encrypts with. If it uses several for different peers during a rotation, the first id is that of the one
+    that comes last in its ring: usually the old key, which therefore cannot be removed yet.
+    """
     busy: bool = False
     """Whether the node is a suspect whose process is still running."""
 
@@ -115,7 +126,10 @@ class NodeInfo:
 
     @classmethod
     def of(cls, register: NodeRegister) -> NodeInfo:
-        """Create an instance from a node register."""
+        """Create an instance from a node register.
+
+        :meta private:
+        """
         return cls(
             register.node_id,
             register.name,
@@ -132,7 +146,16 @@ _info_of = lru_cache(maxsize=REGISTER_CACHE)(NodeInfo.of)
 
 @dataclass(frozen=True, slots=True)
 class MemberInfo:
-    """A member of a group, and its node."""
+    """A member of a group, and its node.
+
+    Attributes:
+        group_id: The member's group.
+        member_id: The member's id.
+        capabilities: What the member has published.
+        node_id: The `NodeId` of its node.
+        node_name: The member id of that node's coordinator.
+        address: The node's gossip `Address`. Publish the endpoints of your own services in the capabilities.
+    """
 
     group_id: str
     member_id: str

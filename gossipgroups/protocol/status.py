@@ -11,7 +11,11 @@ from enum import IntEnum
 
 
 class Status(IntEnum):
-    """A node's status as seen by a peer. Within one incarnation, the higher value wins."""
+    """A node's status as seen by a peer: `ALIVE`, `SUSPECT`, `DEAD` or `LEFT`.
+
+    `str(status)` is the name in lower case. Within one incarnation, the higher value wins. See
+    docs/concepts.md#failure-detection.
+    """
 
     live: bool
     """Whether a node with this status belongs to the live set, meaning that it is alive or suspect."""

@@ -15,6 +15,41 @@ from tests.support.waiting import LIMIT, wait_until
 pytestmark = pytest.mark.usefixtures("own_runtime_directory")
 
 
+def save_listing(name, folder):
+    (program,) = (block.code for block in blocks_of(ROOT / "docs" / "jobs.md") if f"# {name}" in block.code)
+    (folder / name).write_text(program, encoding="utf-8")
+
+
+def test_sigterm_hands_the_single_job_over(tmp_path):
+    save_listing("reminders.py", tmp_path)
+    sent = ["sending the reminders that are due"]
+    with terminal(["python", "reminders.py", "old"], tmp_path) as (old, old_lines):
+        wait_until(lambda: old_lines() == sent, old_lines)
+        with terminal(["python", "reminders.py", "new"], tmp_path) as (_, new_lines):
+            with get_coordinator("gossip://") as observer:
+                observer.views("workers", min_members=2).get(LIMIT)
+            assert new_lines() == []
+            old.terminate()
+            wait_until(lambda: new_lines() == sent, new_lines)
+            assert (old.wait(LIMIT), old_lines()) == (0, sent)
+
+
+def test_threaded_workers_share_the_shards_and_save_them_on_sigterm(tmp_path):
+    def running(lines):
+        text = "\n".join(lines())  # the lines of two threads may mix
+        return text.count("reading") - text.count("saving")
+
+    save_listing("consumer.py", tmp_path)
+    with (
+        terminal(["python", "consumer.py", "a"], tmp_path) as (a, a_lines),
+        terminal(["python", "consumer.py", "b"], tmp_path) as (_, b_lines),
+    ):
+        wait_until(lambda: (running(a_lines), running(b_lines)) == (4, 4), a_lines)
+        a.terminate()
+        assert (a.wait(LIMIT), running(a_lines)) == (0, 0)
+        wait_until(lambda: running(b_lines) == 8, b_lines)
+
+
 def test_sigterm_drains_the_shards_to_a_replacement(tmp_path):
     (program,) = (block.code for block in blocks_of(ROOT / "docs" / "jobs.md") if "drain(" in block.code)
     (tmp_path / "service.py").write_text(program, encoding="utf-8")

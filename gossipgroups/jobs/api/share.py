@@ -15,13 +15,20 @@ MOVE_TIME = 300.0
 
 
 class Share:
-    """Controls this member's share of a sharded job. Pass it as `share=`.
+    """Controls this member's part in a sharded job, as in a rollout of shards that load slowly.
 
-    With `needs_state`, a shard or key is loading until it calls `share_state` or returns, and a load that
-    takes `warn_after` seconds is logged. With `max_moves`, a shard is given up only while fewer than that
-    many are loading or moving in the whole job. This never delays a takeover.
+    Pass it as `share=` to `run_shards`, `run_keys`, `start_shards` or `start_keys`; these are then its
+    *calls*. To deploy a single job with a `Share`, make the job the only shard. Nothing here blocks, so any
+    thread or signal handler may use it. The guide is docs/jobs.md#deploying-shards-that-load-slowly.
 
-    Nothing here blocks, so any thread or signal handler may use it. Bad arguments raise `InvalidValue`.
+    Args:
+        needs_state: Whether a shard counts as *loading* until it calls `share_state` or returns. With named
+            keys, a shard is loading until each key that it started with has called `share_state` or ended.
+        max_moves: A member gives up a loaded shard only while fewer than this many shards are moving or
+            loading in the whole job. Members that drain get their turn first. A takeover never waits, nor
+            does a shard that has no named keys.
+        warn_after: The seconds after which a slow load is logged, as is a long wait for another member's
+            cleanup.
     """
 
     def __init__(
@@ -40,24 +47,41 @@ class Share:
 
     @property
     def is_ready(self) -> bool:
-        """Whether every call has loaded its first shards, or waits only for other members to start or stop.
+        """Whether a rollout may continue past this member: the `Share` has calls, and all are ready.
 
-        A call stays ready until it drains or ends. Without a call, this is false.
+        A call becomes ready when it has loaded all the shards that are assigned to this member. It also
+        becomes ready if it has nothing to load: either it is assigned no shards, or it must wait for other
+        members to start or stop, as with `min_members`. A call may stay unready while its member is on
+        probation, or after the job has raised there. Once a call is ready, it stays ready until it drains or
+        ends. For corner cases, see docs/internals/jobs.md#readiness.
         """
         offers = list(self._calls)
         return bool(offers) and self._terms.drain is None and all(offer.is_ready for offer in offers)
 
     def set_weight(self, weight: int | None) -> None:
-        """Override the call's `weight`, or stop doing so with `None`. Only the difference moves."""
+        """Override the `weight` of the calls, or stop doing so with `None`. Only the difference moves."""
         self._terms.weight = check_integer("weight", weight, 1, MAX_WEIGHT)
         self._notify()
 
     def drain(self, wait: float | str = 0, *, deadline: float | str | None = None) -> None:
-        """Accept no more shards and hand all over, after which the calls return `None`.
+        """Hand all of this member's shards over, after which the calls return `None`.
 
-        The shards keep running until a new caller has replaced this one, but for at most `wait` seconds. They
-        then move within `max_moves`. Those that remain `deadline` seconds from now (by default, `wait` + 300)
-        are all cancelled. Another call can shorten a drain, but nothing extends or undoes it.
+        1. The member stops accepting shards, but keeps running those that it has.
+        2. It waits for a replacement, but for at most `wait` seconds. If several members drain together, they
+           all wait until there is a replacement for each of them.
+        3. It hands its shards over, within the limit of `max_moves`.
+        4. If any shards remain `deadline` seconds after this call, it cancels them all. The default
+           `deadline` is `wait` + 300.
+        5. When the cleanup has ended, the calls return.
+
+        A replacement is a caller that becomes available after the drain has begun: a new one, one that was
+        still on probation, or one that recovers from being suspected or unresponsive. Recovering from an
+        exception does not make a caller a replacement. With `retry=True`, a replacement still counts after
+        its shards have raised.
+
+        This method does not wait. Another call can shorten a drain, but nothing extends or undoes it.
+        Cancelling a job call or stopping the coordinator cancels all shards at once, so wait for the calls to
+        return first.
         """
         wait = parse_duration(wait, "'wait'")
         deadline = wait + MOVE_TIME if deadline is None else parse_duration(deadline, "'deadline'")

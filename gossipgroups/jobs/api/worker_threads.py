@@ -18,10 +18,10 @@ T = TypeVar("T")
 
 
 async def to_thread_and_wait(function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
-    """Call a function in a worker thread, with the caller's context variables, in asyncio or trio.
+    """Call `function(*args, **kwargs)` in a worker thread, with the caller's context variables.
 
     A cancellation takes effect only when the function has ended. `asyncio.to_thread` would abandon it, and
-    its work would then overlap the job's successor.
+    its work would then overlap the job's successor. This works in asyncio, in trio and in simulations.
     """
     import asyncio  # noqa: PLC0415 - other jobs need no asyncio
 

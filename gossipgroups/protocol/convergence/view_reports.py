@@ -4,6 +4,8 @@ Convergence does not wait for suspects, so the first death is reported while the
 suspects. All of them are suspects by then, because they cannot acknowledge the view. That view is *held*, and
 later reports replace it, until those suspects have died or refuted, or `HOLD_PERIODS` have passed.
 
+A busy process does not count as silent, nor does a node that has recently refuted a suspicion.
+
 Only whole views are held. Events, operations, snapshots and jobs proceed, and peers see no difference.
 """
 
