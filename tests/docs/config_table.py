@@ -17,7 +17,7 @@ PRESETS = ("lan", "local", "wan")
 LINKS = {
     "busy_timeout": "#busy-processes",
     "connections": "deployment.md#tcp",
-    "drain_timeout": "api.md#interrupting-a-start-or-stop",
+    "drain_timeout": "api.md#stop",
     "local_socket": "security.md#the-local-socket",
     "return_timeout": "api-calling.md#short-outages",
 }
