@@ -1,4 +1,4 @@
-"""Generates the README's screenshots: `python -m tests.picture docs/live-page.png docs/timeline.png`.
+"""Generates the manual's screenshots: `python -m tests.picture docs/live-page.png docs/timeline.png`.
 
 The file's name selects the picture. Requires Chromium and the `sims` and `test` extras.
 """

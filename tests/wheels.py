@@ -62,7 +62,7 @@ def follow_readme(python: str, url: str, folder: Path) -> None:
     (folder / "examples").mkdir(parents=True)
     shutil.copy(ROOT / "examples/property_test.py", folder / "examples")
     (folder / "worker.py").write_text(re.findall(r"```python\n(.*?)```", readme, re.DOTALL)[0], "utf-8")
-    uses = readme.partition("## Three ways to use it")[2].partition("\n## ")[0]
+    uses = readme.partition("## Simulate and test")[2].partition("\n## ")[0]
     simulation, _scripts_of_the_checkout, property_test = re.findall(r"```sh\n(.*?)```", uses, re.DOTALL)
     run(python, "-m", "venv", folder / ".venv")
     # The worker runs until it is stopped, so timeout's own status is expected.

@@ -99,3 +99,20 @@ def test_two_workers_share_the_shards_as_the_command_line_page_shows(tmp_path):
                 check_command(command, shown)
             bob.kill()
             wait_for_shards(alice_lines, ["0", "1", "1"])
+
+
+def figures_in(page):
+    """Return the first three figures of each row of a table, without their emphasis and ranges."""
+    rows = []
+    for line in page.read_text("utf-8").splitlines():
+        cells = [cell.strip(" *") for cell in re.sub(r"\(.*?\)", "", line).split("|")[1:-1]]
+        rows.append([cell for cell in cells if re.fullmatch(r"[\d,.]+", cell)][:3])
+    return [row for row in rows if row]
+
+
+def test_table_of_speed_has_the_measured_figures():
+    """`tox -e peers` rewrites the results, but not the README's copy."""
+    shown = figures_in(ROOT / "README.md")
+    measured = figures_in(ROOT / "docs" / "results" / "other-libraries.md")
+    assert shown
+    assert [row for row in shown if row not in measured] == []
