@@ -6,6 +6,7 @@ No member is to blame for such a failure, although it looks like any other failu
 from __future__ import annotations
 
 import os
+from contextlib import ExitStack
 from errno import EADDRNOTAVAIL, EMFILE, ENFILE, ENOBUFS, ENOMEM
 from math import inf
 from threading import RLock
@@ -16,6 +17,8 @@ from gossipgroups.clocks import monotonic
 
 WARNING_INTERVAL = 600.0
 """Seconds between the warnings about a shortage that lasts or recurs."""
+SPARE_DESCRIPTORS = 8
+"""A process with fewer is short of them. A failed connection, or another thread, may have just freed some."""
 
 _MEMORY = ("this host has run out of memory or socket buffers", "free memory, or open fewer connections")
 _PROBLEMS_AND_ADVICE = {
@@ -53,34 +56,52 @@ def find_shortage(error: BaseException, unrelated: BaseException | None) -> Shor
 
     `unrelated` is the exception that the caller was handling when it made the call.
     """
-    pending: list[BaseException] = [error]
-    seen = {id(unrelated)}  # a chain of causes may be a cycle, and an exception may be unhashable
-    while pending:
-        cause = pending.pop()
-        if id(cause) in seen:
-            continue
+    return _follow_causes(error, {id(unrelated)}, is_translated=False)
+
+
+def _follow_causes(error: BaseException, seen: set[int], *, is_translated: bool) -> Shortage | None:
+    """Follow a chain to the system's error. `is_translated` says whether another exception has wrapped it."""
+    seen = set(seen)  # a chain of causes may be a cycle, and an exception may be unhashable
+    cause: BaseException | None = error
+    while cause is not None and id(cause) not in seen:
         seen.add(id(cause))
-        if (
-            isinstance(cause, OSError)
-            and isinstance(cause.errno, int)
-            and cause.errno in _PROBLEMS_AND_ADVICE
-        ):
-            problem, advice = _PROBLEMS_AND_ADVICE[cause.errno]
-            return Shortage(f"{problem} ({os.strerror(cause.errno)})", advice)
-        pending.extend(_direct_causes(cause))
+        if isinstance(cause, BaseExceptionGroup):  # trio wraps even a single attempt to connect
+            found = [_follow_causes(part, seen, is_translated=is_translated) for part in cause.exceptions]
+            # If a host's IPv6 address is unusable and its IPv4 address refuses, the refusal is what counts.
+            return found[0] if all(found) else None
+        if isinstance(cause, OSError) and cause.errno is not None:
+            # aiohttp's own errors are instances of `OSError` too.
+            return _identify(cause, is_translated=is_translated or isinstance(cause.__cause__, OSError))
+        if isinstance(cause, TimeoutError):
+            return None  # this is the root cause, so its context is only an earlier failure
+        # Even a suppressed context counts, because httpcore's pool re-raises its errors `from None`.
+        cause = cause.__context__ if cause.__cause__ is None else cause.__cause__
+        is_translated = True
     return None
 
 
-def _direct_causes(error: BaseException) -> tuple[BaseException, ...]:
-    if isinstance(error, BaseExceptionGroup):  # trio wraps even a single attempt to connect
-        return error.exceptions
-    is_from_system = isinstance(error, OSError) and error.errno is not None
-    if is_from_system or isinstance(error, TimeoutError):
-        return ()  # this is the root cause, so its context is only an earlier failure
-    if error.__cause__ is not None:
-        return (error.__cause__,)
-    # Even a suppressed context counts, because httpcore's pool re-raises its errors `from None`.
-    return () if error.__context__ is None else (error.__context__,)
+def _identify(error: OSError, *, is_translated: bool) -> Shortage | None:
+    """Return the caller's shortage that a system's error shows, if any.
+
+    A client library translates the errors of its own sockets, whereas an RPC library re-raises the member's
+    as they are. Without a check, a member that leaks descriptors would never be avoided.
+    """
+    if not isinstance(error.errno, int) or error.errno not in _PROBLEMS_AND_ADVICE:
+        return None
+    if not is_translated and _has_spare_descriptors():
+        return None
+    problem, advice = _PROBLEMS_AND_ADVICE[error.errno]
+    return Shortage(f"{problem} ({os.strerror(error.errno)})", advice)
+
+
+def _has_spare_descriptors() -> bool:
+    with ExitStack() as opened:
+        try:
+            for _ in range(SPARE_DESCRIPTORS):
+                opened.callback(os.close, os.open(os.devnull, os.O_RDONLY))
+        except OSError as error:
+            return error.errno not in _PROBLEMS_AND_ADVICE  # a sandbox may have no such file
+    return True
 
 
 class ShortageLog:

@@ -1,6 +1,7 @@
 """A shortage on the caller's side counts against no member, moves no key, and is named."""
 
 import os
+import resource
 import socket
 from contextlib import asynccontextmanager, nullcontext
 from errno import EADDRNOTAVAIL, ECONNREFUSED, EMFILE, ENFILE, ENOBUFS, ENOMEM
@@ -35,6 +36,12 @@ def chained(error, cause=None, context=None):
 
 def fail(*arguments, **options):
     raise os_error()
+
+
+@pytest.fixture
+def exhausted(monkeypatch):
+    """Let the process's check of its own descriptors confirm an injected error."""
+    monkeypatch.setattr(shortages, "_has_spare_descriptors", lambda: False)
 
 
 def warnings_in(caplog):
@@ -78,11 +85,29 @@ def test_shortage_is_found_behind_causes_contexts_and_groups(code):
         chained(os_error(ECONNREFUSED), context=os_error()),
         chained(TimeoutError(), context=os_error()),
         chained(RuntimeError(), cause=KeyError(), context=os_error()),
-        OSError(["not", "a number"], "text"),
+        chained(RuntimeError(), cause=OSError(["not", "a number"], "text")),
+        chained(OSError(), cause=ExceptionGroup("", [os_error(EADDRNOTAVAIL), os_error(ECONNREFUSED)])),
     ],
 )
-def test_error_with_a_cause_of_its_own_is_no_shortage(error):
+def test_error_with_a_cause_of_its_own_is_no_shortage(error, exhausted):
     assert find_shortage(error, None) is None
+
+
+@pytest.mark.parametrize("error", [os_error(), ExceptionGroup("", [os_error()])])
+def test_untranslated_error_is_a_shortage_only_while_the_process_lacks_descriptors(error):
+    assert find_shortage(error, None) is None
+    limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+    with socket.socket() as lowest_free:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (lowest_free.fileno() + 2, limits[1]))
+    try:
+        shortage = find_shortage(error, None)
+    finally:
+        resource.setrlimit(resource.RLIMIT_NOFILE, limits)
+    assert "file descriptors" in shortage.reason
+
+
+def test_translation_into_another_os_error_needs_no_check():
+    assert find_shortage(chained(os_error(), cause=os_error()), None) is not None
 
 
 def test_cycle_of_causes_is_no_shortage():
@@ -155,7 +180,7 @@ async def test_only_a_request_without_a_key_or_session_goes_to_another_member(wo
 
 
 @simulated
-async def test_shortage_while_loading_certificates_is_reported(world, monkeypatch, caplog):
+async def test_shortage_while_loading_certificates_is_reported(world, exhausted, monkeypatch, caplog):
     async def program(coordinator):
         await join_both(coordinator)
         async with client_of(httpx2, coordinator) as client:
@@ -168,7 +193,7 @@ async def test_shortage_while_loading_certificates_is_reported(world, monkeypatc
 
 
 @simulated
-async def test_shortage_that_the_caller_is_handling_excuses_no_member(world):
+async def test_shortage_that_the_caller_is_handling_excuses_no_member(world, exhausted):
     def refuse_owner(name):
         if name == OWNER:
             raise httpx2.ConnectError("refused")
@@ -196,7 +221,7 @@ async def test_shortage_that_the_caller_is_handling_excuses_no_member(world):
 
 @pytest.mark.parametrize(("key", "members"), [("key", {OWNER}), (None, {"a", "b"})])
 @simulated
-async def test_clients_repeat_a_keyed_call_only_at_its_owner(world, key, members, caplog):
+async def test_clients_repeat_a_keyed_call_only_at_its_owner(world, exhausted, key, members, caplog):
     called = []
 
     async def request(member):
@@ -221,6 +246,26 @@ async def name_of(member):
     return member.name
 
 
+@pytest.mark.parametrize("code", [EMFILE, ENOMEM, EADDRNOTAVAIL])
+@simulated
+async def test_member_whose_own_shortage_is_reraised_in_the_caller_is_avoided(world, code, caplog):
+    async def request(member):
+        await anyio.sleep(0.01)
+        if member.name == OWNER:
+            raise os_error(code)
+        return member.name
+
+    async def program(coordinator):
+        await join_both(coordinator)
+        async with Clients(coordinator, GROUP, lambda host, port: nullcontext(), OSError) as clients:
+            assert await clients.call(request, key="key", attempts=2) == OTHER
+            await anyio.sleep(0.2)  # until the owner has a connection again
+            assert [await clients.call(request) for _ in range(4)] == [OTHER] * 4
+
+    await world.call(program)
+    assert not any("caller's side" in warning for warning in warnings_in(caplog))
+
+
 def connect_unless(errors):
     """Return a `connect` that fails for the members in `errors`, with their error numbers."""
 
@@ -236,7 +281,7 @@ def connect_unless(errors):
 @pytest.mark.long
 @in_both
 @simulated
-async def test_clients_wait_for_a_connection_that_a_shortage_prevents(world, backend, caplog):
+async def test_clients_wait_for_a_connection_that_a_shortage_prevents(world, exhausted, backend, caplog):
     errors = {OWNER: EMFILE}
 
     async def program(coordinator):
@@ -256,7 +301,7 @@ async def test_clients_wait_for_a_connection_that_a_shortage_prevents(world, bac
 
 
 @simulated
-async def test_shortage_does_not_return_keys_to_a_member_that_refuses_connections(world):
+async def test_shortage_does_not_return_keys_to_a_member_that_refuses_connections(world, exhausted):
     errors = {OWNER: ECONNREFUSED}
 
     async def program(coordinator):
