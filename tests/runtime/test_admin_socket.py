@@ -590,6 +590,22 @@ def test_socket_that_cannot_be_touched_is_kept(monkeypatch):
         assert opened.touch()
 
 
+@pytest.mark.parametrize("change", ["environment", "user"])
+def test_socket_stays_where_it_is_if_the_process_changes_its_own(monkeypatch, change):
+    def refuse(path):
+        raise OSError(errno.EACCES, "Permission denied")
+
+    with closing(LocalSocket()) as opened, monkeypatch.context() as patch:
+        opened.open()
+        if change == "environment":
+            patch.delenv("XDG_RUNTIME_DIR")
+        else:
+            patch.setattr(os, "geteuid", lambda: os.getuid() + 1)
+            patch.setattr(os, "lstat", refuse)
+        is_kept = opened.touch()
+    assert is_kept
+
+
 @pytest.mark.parametrize("fault", ["unsafe directory", "error that names the file"])
 async def test_lasting_obstacle_is_logged_once_and_outlived(
     frequent_checks, monkeypatch, caplog, home, fault
@@ -611,7 +627,7 @@ async def test_lasting_obstacle_is_logged_once_and_outlived(
                 home.chmod(0o770)
             else:
                 patch.setattr(os, "chmod", refuse)
-                path.unlink()
+            path.unlink()
             await eventually(lambda: len(attempts) > 3, "several attempts")
             assert not list(home.glob("[0-9]*.sock"))
         home.chmod(0o700)

@@ -13,6 +13,7 @@ import os
 import re
 import secrets
 import socket
+import stat
 from collections.abc import Iterator
 from contextlib import contextmanager
 from errno import ECONNREFUSED, ENAMETOOLONG, ENOTSUP, EPROTOTYPE
@@ -22,6 +23,7 @@ from pathlib import Path
 from gossipgroups.discovery.per_user import (
     MAX_LISTED,
     UNFINISHED,
+    find_runtime_fault,
     is_gone,
     make_directory,
     trusted_directory,
@@ -44,6 +46,8 @@ class LocalSocket:
         self.listener: socket.socket | None = None
         """Set while the socket is open."""
         self._path: Path | None = None
+        self._awaits_runtime_directory = False
+        """Whether the socket is in the temporary directory only because `XDG_RUNTIME_DIR` was unusable."""
         self._is_closed = False
         # Worker threads outlive cancellation. The lock stops a late `open` from undoing `close`.
         self._lock = native("_thread").allocate_lock()
@@ -56,6 +60,7 @@ class LocalSocket:
             # Another coordinator may have started opening the socket and then stopped.
             if self._is_closed or self.listener is not None:
                 return
+            self._awaits_runtime_directory = bool(find_runtime_fault())
             directory = make_directory()
             _clean(directory)
             name = f"{os.getpid()}-{secrets.token_hex(4)}.sock"
@@ -78,14 +83,19 @@ class LocalSocket:
     def touch(self) -> bool:
         """Return whether commands can still find the open socket, and keep its file from looking unused.
 
-        A logout removes `XDG_RUNTIME_DIR` and a login restores it, so the per-user directory can change.
+        A logout removes `XDG_RUNTIME_DIR` and a login restores it, so the socket may have to move back. It
+        does not follow the process's own changes of user or environment, of which commands know nothing.
         """
         path = self._path
-        try:
-            if path is None or path.parent != trusted_directory() or not path.is_socket():
-                return False
-        except OSError:
+        if path is None or (self._awaits_runtime_directory and not find_runtime_fault()):
             return False
+        try:
+            if not stat.S_ISSOCK(os.lstat(path).st_mode):
+                return False
+        except (FileNotFoundError, NotADirectoryError):
+            return False
+        except OSError:
+            return True  # a process that has dropped its privileges cannot see the file, but still serves it
         with contextlib.suppress(OSError):  # the socket works on a read-only file system too
             os.utime(path)
         return True
