@@ -36,7 +36,7 @@ def test_peer_gets_the_earliest_usable_key_that_it_accepts(is_starting):
             common = [key for key in usable if key in (theirs or [PLAIN])]
             choice = a_choice(*ours, peer=theirs, is_starting=is_starting)
             assert choice.key_for(PEER) == choice.advertised == (common or ours)[0].id
-            assert bool(choice.cut_off) == choice.is_cut_off(PEER) == (not common)
+            assert bool(choice.cut_off) == (choice.cut_off_since(PEER) is not None) == (not common)
 
 
 def test_key_whose_id_reads_as_plain_is_found_in_a_register():

@@ -68,6 +68,8 @@ PROBING = -1
 """`Link.in_flight` while a `PROBE` is unanswered."""
 KEY_PROBES = 2
 """Unanswered `Ask` sections that confirm that a node is cut off. A single one may have been lost."""
+KEY_GRACE = 3.0
+"""Seconds for which requests wait for a node that has just been cut off. Nodes read key files 2 s apart."""
 NO_COMMON_KEY = b"it has none of the keys that this node encrypts with; update the key files that are behind"
 
 
@@ -206,8 +208,8 @@ class Link:
 class Asker:
     """One node's open calls.
 
-    `min_timeout` returns the ack timeout, which follows the cluster's RTT. `is_cut_off` returns whether a
-    node's register lists no usable key.
+    `min_timeout` returns the ack timeout, which follows the cluster's RTT. `cut_off_since` returns since
+    when a node's register lists no usable key, if it does.
     """
 
     def __init__(
@@ -217,7 +219,7 @@ class Asker:
         transmit: Callable[[Peer, Ask | Proof], None],
         min_timeout: Callable[[], float],
         max_timeout: float,
-        is_cut_off: Callable[[NodeId], bool],
+        cut_off_since: Callable[[NodeId], float | None],
     ) -> None:
         self.finished: list[GroupAsk] = []
         self._state = state
@@ -225,7 +227,7 @@ class Asker:
         self._transmit = transmit
         self._min_timeout = min_timeout
         self._max_timeout = max_timeout
-        self._is_cut_off = is_cut_off
+        self._cut_off_since = cut_off_since
         self._number = 0
         self._positions = count()
         self._calls: dict[GroupAsk, None] = {}
@@ -292,7 +294,7 @@ class Asker:
 
     def _lacks_key(self, link: Link) -> bool:
         """Return whether a node's register says that it is cut off, and no answer has disproved that."""
-        return not link.has_unlisted_key and self._is_cut_off(link.node_id)
+        return not link.has_unlisted_key and self._cut_off_since(link.node_id) is not None
 
     def _base_timeout(self, link: Link) -> float:
         """Return the retransmission timeout without backoff."""
@@ -319,7 +321,7 @@ class Asker:
             if not link.retries and now - link.sent_at <= link.timeout:
                 link.round_trip = now - link.sent_at
                 link.timeout = self._base_timeout(link)
-            link.has_unlisted_key = self._is_cut_off(sender)
+            link.has_unlisted_key = self._cut_off_since(sender) is not None
             link.in_flight = link.retries = 0
             self._schedule(link, now)
         request = link.requests.get(answer.slot)
@@ -403,9 +405,10 @@ class Asker:
         link.in_flight, link.retries = 0, link.retries + 1
         link.timeout = min(2 * link.timeout, self._max_timeout)
         link.has_unlisted_key = False
-        if not self._lacks_key(link):
+        since = self._cut_off_since(link.node_id)
+        if since is None:
             return
-        if link.retries >= KEY_PROBES:
+        if link.retries >= KEY_PROBES and link.sent_at >= since + KEY_GRACE:
             for request in link.unsent_requests():
                 if request.started_at <= link.sent_at:  # the node may have got a key just before a later call
                     self._end(request, "unsupported", NO_COMMON_KEY)

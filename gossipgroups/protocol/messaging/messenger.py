@@ -26,9 +26,9 @@ class Messenger:
         stats: Stats,
         min_timeout: Callable[[], float],
         max_timeout: float,
-        is_cut_off: Callable[[NodeId], bool],
+        cut_off_since: Callable[[NodeId], float | None],
     ) -> None:
-        self.asker: Asker = Asker(state, stats, self._transmit, min_timeout, max_timeout, is_cut_off)
+        self.asker: Asker = Asker(state, stats, self._transmit, min_timeout, max_timeout, cut_off_since)
         self.answerer: Answerer = Answerer(state, stats, self._transmit)
         self.deadline: float = inf
         """When `step` must be called at the latest. While it is infinite, `step` has nothing to do."""

@@ -30,14 +30,16 @@ class Rig:
         self.stats = Stats()
         self.cut_off = set()
         """The numbers of the nodes whose registers list no usable key."""
-        self.messenger = Messenger(self.state, self.stats, lambda: MIN_TIMEOUT, MAX_TIMEOUT, self._is_cut_off)
+        self.messenger = Messenger(
+            self.state, self.stats, lambda: MIN_TIMEOUT, MAX_TIMEOUT, self._cut_off_since
+        )
         self.state.merge(a_node(0), 0.0)
         self.state.merge(GroupRegister("g", 1), 0.0)
         for number in range(1, peers + 1):
             self.join(number)
 
-    def _is_cut_off(self, node_id):
-        return number_of(node_id) in self.cut_off
+    def _cut_off_since(self, node_id):
+        return -inf if number_of(node_id) in self.cut_off else None
 
     def join(self, number):
         self.state.merge(a_node(number), self.now)

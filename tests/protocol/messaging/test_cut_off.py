@@ -4,8 +4,9 @@ from itertools import count
 
 import pytest
 
-from gossipgroups.protocol.messaging.asker import KEY_PROBES, NO_COMMON_KEY, PROBE, GroupAsk
+from gossipgroups.protocol.messaging.asker import KEY_GRACE, KEY_PROBES, NO_COMMON_KEY, PROBE, GroupAsk
 from gossipgroups.protocol.wire.messages import ANSWERED, EXPIRED, WORKING, Answer
+from gossipgroups.runtime.key_file_watch import KEY_FILE_SECONDS
 from tests.protocol.messaging.support import MAX_TIMEOUT, MIN_TIMEOUT, Rig
 from tests.support.key_cluster import KeyCluster
 
@@ -108,21 +109,22 @@ def test_request_that_outlasts_the_fault_backs_off_and_delays_no_other_call():
     assert list(slow.values) == ["m1"]
 
 
-def outcome_after_reload(before, ours, theirs):
-    """Give two nodes new rings, and ask in the same instant, before either knows the other's new keys."""
-    cluster = KeyCluster(["asker", "member"], seeds=["asker"])
-    assert cluster.start("asker", before[0])
-    assert cluster.start("member", before[1])
-    asker, member = cluster.running.values()
+def cluster_with(rings, releases=None):
+    """Start a host for each ring, and return the cluster once the host "member" has joined the group."""
+    cluster = KeyCluster(rings, seeds=list(rings)[:1], releases=releases)
+    for host, ring in rings.items():
+        assert cluster.start(host, ring)
     cluster.time_change("member")
     cluster.sleep(2 * cluster.simulation.config.probe_period)  # to measure the round trip
-    cluster.reload("asker", ours)
-    if theirs != member.ring:
-        cluster.reload("member", theirs)
-    assert asker.node.key_choice.cut_off == ("member",)
+    return cluster
+
+
+def outcomes_within(cluster, seconds):
+    """Ask the group from the host "asker", and return the outcomes after this time."""
+    asker, member = cluster.running["asker"], cluster.running["member"]
     call = GroupAsk("workers", "topic", b"value", cluster.now + 5)
     cluster.simulation.ask(asker.process, call)
-    for _ in range(round(PROMPTLY / 0.01)):
+    for _ in range(round(seconds / 0.01)):
         cluster.sleep(0.01)
         for request in member.node.messenger.take_incoming():
             cluster.simulation.reply(member.process, request, ANSWERED, b"reply")
@@ -130,15 +132,44 @@ def outcome_after_reload(before, ours, theirs):
 
 
 @pytest.mark.parametrize(
-    ("before", "ours", "theirs", "outcome"),
+    ("before", "ours", "theirs"),
     [
-        (("o", "o"), "n", "o", "unsupported"),
-        (("o", "o"), "n", "n", b"reply"),
-        (("o", "o"), "n", "on", b"reply"),
-        (("pn", "-"), "n", "-", "unsupported"),
-        (("p", "p"), "n", "np", b"reply"),
-        (("o", "o"), "p", "po", b"reply"),
+        (("o", "o"), "n", "n"),
+        (("o", "o"), "n", "on"),
+        (("p", "p"), "n", "np"),
+        (("o", "o"), "p", "po"),
     ],
 )
-def test_outcome_follows_the_keys_of_the_member_rather_than_its_register(before, ours, theirs, outcome):
-    assert outcome_after_reload(before, ours, theirs) == [outcome]
+def test_outcome_follows_the_keys_of_the_member_rather_than_its_register(before, ours, theirs):
+    cluster = cluster_with({"asker": before[0], "member": before[1]})
+    cluster.reload("asker", ours)
+    cluster.reload("member", theirs)
+    assert cluster.running["asker"].node.key_choice.cut_off == ("member",)
+    assert outcomes_within(cluster, PROMPTLY) == [b"reply"]
+
+
+@pytest.mark.parametrize(("first", "last"), [("asker", "member"), ("member", "asker")])
+def test_request_waits_for_a_node_that_reads_the_key_file_later(first, last):
+    cluster = cluster_with({"relay": "on", "asker": "o", "member": "o"})
+    cluster.reload(first, "n")
+    cluster.simulation.after(KEY_FILE_SECONDS, cluster.reload, last, "n")
+    assert cluster.wait_for(lambda: cluster.running["asker"].node.key_choice.cut_off, 1)
+    assert outcomes_within(cluster, KEY_FILE_SECONDS + PROMPTLY) == [b"reply"]
+
+
+@pytest.mark.parametrize(("both", "theirs"), [("on", "o"), ("pn", "-")])
+def test_refusals_are_prompt_once_the_member_has_had_time_to_read_the_key_file(both, theirs):
+    cluster = cluster_with({"relay": both, "asker": both, "member": theirs})
+    cluster.reload("asker", "n")
+    assert outcomes_within(cluster, KEY_GRACE + PROMPTLY) == ["unsupported"]
+    cluster.reload("asker", "nx")
+    assert outcomes_within(cluster, PROMPTLY) == ["unsupported"]
+
+
+def test_new_node_refuses_promptly():
+    cluster = KeyCluster(["relay", "member", "asker"], seeds=["relay"])
+    assert cluster.start("relay", "on")
+    assert cluster.start("member", "o")
+    cluster.time_change("member")
+    assert cluster.start("asker", "n")
+    assert outcomes_within(cluster, KEY_GRACE - 1) == ["unsupported"]
