@@ -1,4 +1,5 @@
 # Prometheus alert rules. Each job is treated as one cluster, and must be scraped at least once a minute.
+# A node is an instance, or one worker of an instance if its series have that label, as with make_app's all_workers.
 # See docs/troubleshooting.md for how to diagnose each alert.
 # An alert fires up to two scrape intervals and one evaluation interval later than its rule states.
 groups:
@@ -11,17 +12,17 @@ groups:
             or (last_over_time(job:gossipgroups_known:info[7d]) and on (job) up == 0)
 
       - record: instance:gossipgroups_live_nodes:sum
-        expr: sum by (job, instance) (gossipgroups_nodes{status=~"alive|suspect"})
+        expr: sum by (job, instance, worker) (gossipgroups_nodes{status=~"alive|suspect"})
 
       # A job that has returned is not idle. A job whose callers have all gone is unknown: see docs/deployment.md.
       - record: instance:gossipgroups_idle_shards:sum
-        expr: sum by (job, instance) (gossipgroups_shards{state=~"unowned|waiting|stopping|busy"})
+        expr: sum by (job, instance, worker) (gossipgroups_shards{state=~"unowned|waiting|stopping|busy"})
 
       # The nodes that have run for three minutes. A reset of the counter is a restart under the same label.
       - record: instance:gossipgroups_established:info
         expr: |
-          group by (job, instance) (gossipgroups_reachable and gossipgroups_reachable offset 3m)
-            unless on (job, instance) resets(gossipgroups_sent_datagrams_total[4m]) > 0
+          group by (job, instance, worker) (gossipgroups_reachable and gossipgroups_reachable offset 3m)
+            unless on (job, instance, worker) resets(gossipgroups_sent_datagrams_total[4m]) > 0
 
       # Lasts as long as any target is down, and otherwise for a week, as when the targets have left service discovery.
       # For a cluster that may never have started, alert on absent(gossipgroups_reachable{job="prod"}).
@@ -43,12 +44,12 @@ groups:
           description: It is down, waits for a seed, or has a blocked event loop. See its log.
 
       # Needs metrics that another thread serves, such as prometheus-client's start_http_server with a
-      # CoordinatorCollector. If the blocked loop serves them, GossipgroupsNodeSilent fires instead.
+      # CoordinatorCollector, or another worker. If the blocked loop serves them, GossipgroupsNodeSilent fires instead.
       - alert: GossipgroupsEventLoopBlocked
         expr: gossipgroups_blocked_seconds > 0
         labels: {severity: critical}
         annotations:
-          summary: The event loop of {{ $labels.instance }} has been blocked for {{ $value | humanizeDuration }}
+          summary: The event loop of {{ $labels.instance }}{{ with $labels.worker }} (worker {{ . }}){{ end }} has been blocked for {{ $value | humanizeDuration }}
           description: Its log has the stack. Restart it, and set 'lease' so that a hung member loses its jobs.
 
       # Compares the whole cluster, because a new node's count rises when it learns of earlier failures.
@@ -75,7 +76,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: Peers cannot reach {{ $labels.instance }} at its advertised address
+          summary: Peers cannot reach {{ $labels.instance }}{{ with $labels.worker }} (worker {{ . }}){{ end }} at its advertised address
           description: Run 'gossipgroups check' on its host to see the address, then set 'advertise'.
 
       - alert: GossipgroupsChangesLate
@@ -89,19 +90,19 @@ groups:
       # Outlasts a single burst, as when another cluster sends to a reused address until its DNS cache expires.
       - alert: GossipgroupsStrangers
         expr: |
-          sum by (job, instance, reason) (rate(gossipgroups_dropped_datagrams_total{
+          sum by (job, instance, worker, reason) (rate(gossipgroups_dropped_datagrams_total{
             reason=~"not sealed|sealed|unknown key|forged|cluster or checksum|version"}[5m])) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} keeps dropping datagrams: {{ $labels.reason }}"
+          summary: "{{ $labels.instance }}{{ with $labels.worker }} (worker {{ . }}){{ end }} keeps dropping datagrams: {{ $labels.reason }}"
           description: A sender uses different keys or a different cluster name. See the node's log for its address.
 
       - alert: GossipgroupsNodeStalls
         expr: increase(gossipgroups_stalls_total[10m]) > 10
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} is stalling: its process or host is overloaded"
+          summary: "{{ $labels.instance }}{{ with $labels.worker }} (worker {{ . }}){{ end }} is stalling: its process or host is overloaded"
           description: Peers may declare it dead. Give it more CPU, or see docs/configuration.md.
 
       - alert: GossipgroupsLimitReached
@@ -137,13 +138,13 @@ groups:
       # If a healthy load takes 20 minutes, raise 'for'.
       - alert: GossipgroupsLoadHangs
         expr: |
-          sum by (job, instance) (gossipgroups_local_shards{state="loading"}) > 0
-            unless on (job, instance) changes(gossipgroups_local_shards{state="loading"}[5m]) > 0
-            unless on (job, instance) changes(gossipgroups_job_starts_total[5m]) > 0
+          sum by (job, instance, worker) (gossipgroups_local_shards{state="loading"}) > 0
+            unless on (job, instance, worker) changes(gossipgroups_local_shards{state="loading"}[5m]) > 0
+            unless on (job, instance, worker) changes(gossipgroups_job_starts_total[5m]) > 0
         for: 15m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} shard(s) on {{ $labels.instance }} do not finish loading"
+          summary: "{{ $value }} shard(s) on {{ $labels.instance }}{{ with $labels.worker }} (worker {{ . }}){{ end }} do not finish loading"
           description: They do no work, and hold up rollouts. Run 'gossipgroups jobs' to see which, and give loads a timeout.
 
       - alert: GossipgroupsJobFailing
@@ -164,21 +165,21 @@ groups:
       # The attempts of each caller that have a result. A cancellation may be a user's, so it is left out.
       - record: member:gossipgroups_call_attempts:increase5m
         expr: |
-          sum by (job, instance, group, member) (increase(gossipgroups_call_attempts_total{outcome!="cancelled"}[5m]))
+          sum by (job, instance, worker, group, member) (increase(gossipgroups_call_attempts_total{outcome!="cancelled"}[5m]))
 
       - record: member:gossipgroups_call_failures:increase5m
         expr: |
-          sum by (job, instance, group, member) (increase(gossipgroups_call_attempts_total{outcome=~"failed|outage"}[5m]))
+          sum by (job, instance, worker, group, member) (increase(gossipgroups_call_attempts_total{outcome=~"failed|outage"}[5m]))
 
       # The failures that a member would have at the rate of the caller's other members.
       - record: member:gossipgroups_expected_call_failures:increase5m
         expr: |
           member:gossipgroups_call_attempts:increase5m * (
-            sum by (job, instance, group) (member:gossipgroups_call_failures:increase5m)
-              - on (job, instance, group) group_right member:gossipgroups_call_failures:increase5m
+            sum by (job, instance, worker, group) (member:gossipgroups_call_failures:increase5m)
+              - on (job, instance, worker, group) group_right member:gossipgroups_call_failures:increase5m
           ) / ((
-            sum by (job, instance, group) (member:gossipgroups_call_attempts:increase5m)
-              - on (job, instance, group) group_right member:gossipgroups_call_attempts:increase5m
+            sum by (job, instance, worker, group) (member:gossipgroups_call_attempts:increase5m)
+              - on (job, instance, worker, group) group_right member:gossipgroups_call_attempts:increase5m
           ) > 0)
 
       # Judges each caller by itself, because a firewall may affect only one, and compares shares, because an avoided
@@ -193,17 +194,17 @@ groups:
               member:gossipgroups_call_failures:increase5m - member:gossipgroups_expected_call_failures:increase5m
                 > member:gossipgroups_call_attempts:increase5m / 5
                 > 3 * sqrt(member:gossipgroups_expected_call_failures:increase5m) + 2.5
-            ) or on (job, instance, group, member) (
+            ) or on (job, instance, worker, group, member) (
               avg_over_time(gossipgroups_member_avoided[5m]) > 0.5
-                and on (job, instance, group, member)
+                and on (job, instance, worker, group, member)
                   increase(gossipgroups_call_attempts_total{outcome="succeeded"}[5m]) == 0
-            ) or on (job, instance, group, member) (
+            ) or on (job, instance, worker, group, member) (
               increase(gossipgroups_call_attempts_total{outcome="rejected"}[5m]) > 10
-                and on (job, instance, group, member)
+                and on (job, instance, worker, group, member)
                   increase(gossipgroups_call_attempts_total{outcome="succeeded"}[5m]) == 0
-                and on (job, instance, group)
-                  sum by (job, instance, group) (increase(gossipgroups_call_attempts_total{outcome="succeeded"}[5m]))
-                    > sum by (job, instance, group) (member:gossipgroups_call_attempts:increase5m) / 3
+                and on (job, instance, worker, group)
+                  sum by (job, instance, worker, group) (increase(gossipgroups_call_attempts_total{outcome="succeeded"}[5m]))
+                    > sum by (job, instance, worker, group) (member:gossipgroups_call_attempts:increase5m) / 3
             )
           )
         for: 7m
@@ -216,8 +217,8 @@ groups:
       - alert: GossipgroupsGroupFailing
         expr: |
           count by (job, group) (
-            sum by (job, instance, group) (member:gossipgroups_call_failures:increase5m) > 2.5
-              > sum by (job, instance, group) (member:gossipgroups_call_attempts:increase5m) / 2
+            sum by (job, instance, worker, group) (member:gossipgroups_call_failures:increase5m) > 2.5
+              > sum by (job, instance, worker, group) (member:gossipgroups_call_attempts:increase5m) / 2
           )
         for: 7m
         labels: {severity: critical}
@@ -228,7 +229,7 @@ groups:
       # increase() misses the count with which a series first appears, as when a new process finds nobody.
       - record: group:gossipgroups_calls_without_member:increase5m
         expr: |
-          sum by (job, instance, group) (
+          sum by (job, instance, worker, group) (
             (gossipgroups_calls_without_member_total
               unless last_over_time(gossipgroups_calls_without_member_total[1h] offset 5m))
             or increase(gossipgroups_calls_without_member_total[5m])
@@ -240,7 +241,7 @@ groups:
         expr: |
           sum by (job, group) (
             (group:gossipgroups_calls_without_member:increase5m > 0
-              unless on (job, instance, group) (
+              unless on (job, instance, worker, group) (
                 (gossipgroups_call_attempts_total{outcome=~"succeeded|rejected"} > 0
                   unless gossipgroups_call_attempts_total offset 3m)
                 or increase(gossipgroups_call_attempts_total{outcome=~"succeeded|rejected"}[3m]) > 0
@@ -258,5 +259,5 @@ groups:
         expr: increase(gossipgroups_dropped_logs_total[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} is dropping log records"
+          summary: "{{ $labels.instance }}{{ with $labels.worker }} (worker {{ . }}){{ end }} is dropping log records"
           description: A log handler is blocked. Check the process's stderr pipe and any network handlers.

@@ -9,7 +9,7 @@ import pytest
 from gossipgroups.calling.choice import Member, Need, choose, find_avoided, find_rivals
 from gossipgroups.calling.health import CANCELLED, Attempt, Failure
 from gossipgroups.runtime.call_counts import OUTCOMES
-from tests.docs.test_monitoring import PANELS, expressions, run_scenario
+from tests.docs.test_monitoring import PANELS, as_workers, expressions, run_scenario
 
 pytestmark = pytest.mark.long
 
@@ -84,6 +84,13 @@ def test_failing_member_is_named_although_another_caller_reaches_it(name, tmp_pa
     series = caller(outcome_of, **options) | caller(lambda *_: None, pause=2, instance="other")
     checks = [(FIRED, ONSET, {}), (FIRING, ONSET + 15, BLAMES_C), (FIRED, MINUTES, BLAMES_C)]
     run_scenario(tmp_path, series, checks)
+
+
+@pytest.mark.parametrize("name", ["a firewall", "another service", "a hang that callers cancel"])
+def test_failing_member_is_named_although_another_worker_of_the_caller_reaches_it(name, tmp_path):
+    outcome_of, options = FAULTS[name]
+    series = caller(outcome_of, **options) | caller(lambda *_: None, instance="other")
+    run_scenario(tmp_path, as_workers(series), [(FIRED, ONSET, {}), (FIRED, MINUTES, BLAMES_C)])
 
 
 def restarted(now):

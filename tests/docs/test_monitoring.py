@@ -59,6 +59,13 @@ def run_scenario(folder, series, checks, *, interval=60, rules=(ALERTS,)):
     promtool("test", "rules", str(folder / "test.json"))
 
 
+def as_workers(series):
+    """Return the series that the same nodes would have as workers behind one port."""
+    return {
+        name.replace('instance="', 'instance="shared", worker="'): values for name, values in series.items()
+    }
+
+
 def expressions(panels=PANELS) -> list[str]:
     """Return the panels' PromQL queries with Grafana variables substituted."""
     queries = [target["expr"] for panel in panels for target in panel.get("targets", ())]
@@ -139,6 +146,42 @@ def test_healthy_rollout_fires_no_alert(options, tmp_path):
 def test_fault_during_a_rollout_fires_its_alert(fault, alert, minutes, tmp_path):
     checks = [(FIRED, 6, {}), (FIRED, 6 + minutes, {f'{{alertname="{alert}"}}': 1})]
     run_scenario(tmp_path, rollout(**fault), checks, interval=STEP)
+
+
+@pytest.mark.parametrize(
+    ("fault", "fired"),
+    [({}, {}), ({"seen": lambda second: 15}, {'{alertname="GossipgroupsNodesMissing"}': 1})],
+    ids=["healthy", "partition"],
+)
+def test_workers_of_one_instance_count_as_nodes(fault, fired, tmp_path):
+    run_scenario(tmp_path, as_workers(rollout(**fault)), [(FIRED, 10, fired)], interval=STEP)
+
+
+def test_every_query_that_tells_instances_apart_tells_workers_apart():
+    rules = ALERTS.read_text("utf-8").replace("up unless on (job, instance)", "")  # `up` has no workers
+    label_lists = re.findall(r"\b(?:by|on) \(([^)]*\binstance\b[^)]*)\)", "\n".join([rules, *expressions()]))
+    assert len(label_lists) > 30
+    assert [labels for labels in label_lists if "worker" not in labels] == []
+
+
+def test_stuck_worker_is_named_although_its_siblings_make_progress(tmp_path):
+    series = as_workers(
+        {
+            f'{name}job="prod", instance="{worker}"}}': values
+            for worker, starts in (("1", "16x40"), ("2", "0+1x40"))
+            for name, values in {LOADING: "2x40", STARTS: starts, REACHABLE: "1x40"}.items()
+        }
+    )
+    series['up{job="prod", instance="shared"}'] = "1x40"
+    fired = {'{alertname="GossipgroupsLoadHangs", worker="1"}': 1}
+    run_scenario(tmp_path, series, [(FIRED.replace("alertname", "alertname, worker"), 40, fired)])
+
+
+def test_live_nodes_are_not_summed_over_workers(tmp_path):
+    (query,) = expressions([panel for panel in PANELS if panel["title"] == "Live nodes"])
+    name = 'gossipgroups_nodes{{job="prod", instance="{}", status="alive"}}'.format
+    series = as_workers({name(1): "3x5", name(2): "3x5"}) | {name("seed"): "3x5"}
+    run_scenario(tmp_path, series, [(query, 5, {'{job="prod"}': 3})], rules=())
 
 
 LOADING, STARTS = 'gossipgroups_local_shards{state="loading", ', "gossipgroups_job_starts_total{"
