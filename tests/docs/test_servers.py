@@ -6,44 +6,41 @@ import sys
 from types import SimpleNamespace
 
 import pytest
-from fastapi import HTTPException
 
-from gossipgroups import get_coordinator
+from gossipgroups import GossipError, get_coordinator
 from gossipgroups.testing import Schedule
 from tests.docs.test_pages import ROOT, blocks_of
 
 LISTINGS = {block.code.partition("\n")[0]: block.code for block in blocks_of(ROOT / "docs" / "servers.md")}
 
 
-def test_route_answers_503_until_the_group_exists(monkeypatch):
+def test_reading_a_group_raises_two_exceptions_until_work_has_run(monkeypatch):
     monkeypatch.setitem(
         sys.modules, "reminders", SimpleNamespace(send_reminders_async=lambda: asyncio.Event().wait())
     )
     monkeypatch.setenv("GOSSIPGROUPS_SEEDS", "seed")
     service, outcomes = {}, []
     exec(LISTINGS["# service.py"], service)  # noqa: S102 - our own manual
-    work = service["work"]
 
     async def slow_work(coordinator):
         await asyncio.sleep(1)
-        await work(coordinator)
+        await service["work"](coordinator)
 
     async def program(host):
         if host == "seed":
             await asyncio.sleep(2)
             async with get_coordinator("gossip://seed?bind=0.0.0.0:7946") as seed:
                 await seed.wait_stopped()
-        async with service["lifespan"](service["app"]):
+        async with get_coordinator(on_ready=slow_work) as coordinator:
             while True:
                 try:
-                    outcomes.append(len(await service["workers"]()))
-                except HTTPException as error:
-                    outcomes.append((error.status_code, type(error.__cause__).__name__))
+                    outcomes.append(len(await coordinator.get_members("workers")))
+                except GossipError as error:
+                    outcomes.append(type(error).__name__)
                 await asyncio.sleep(0.5)
 
-    service["work"] = slow_work
     Schedule(("seed", "worker")).play(program, backend="asyncio", ready=lambda up: 1 in outcomes, within=1)
-    assert list(dict.fromkeys(outcomes)) == [(503, "CoordinatorClosed"), (503, "GroupNotCreated"), 1]
+    assert list(dict.fromkeys(outcomes)) == ["CoordinatorClosed", "GroupNotCreated", 1]
 
 
 @pytest.mark.usefixtures("own_runtime_directory")

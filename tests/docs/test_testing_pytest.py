@@ -1,4 +1,4 @@
-"""Runs the page on ordinary tests as a project of its own, with the FastAPI recipes."""
+"""Runs the page on ordinary tests as a project of its own, with the FastAPI recipe."""
 
 import os
 import shutil
@@ -33,7 +33,7 @@ def test_tests_pass_in_parallel_and_ignore_the_environment(tmp_path, own_runtime
     for block in blocks_of(ROOT / "docs" / "testing-pytest.md"):
         (tmp_path / block.code.split()[1]).write_text(block.code, "utf-8")
     for block in blocks_of(ROOT / "docs" / "servers.md"):
-        if block.code.startswith(("# service.py", "# agent.py")):
+        if block.code.startswith("# service.py"):
             (tmp_path / block.code.split()[1]).write_text(block.code, "utf-8")
     shutil.copy(tmp_path / "test_service.py", tmp_path / "test_service_again.py")  # a second lifespan
     (tmp_path / "test_bystander.py").write_text(BYSTANDER, "utf-8")

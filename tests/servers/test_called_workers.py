@@ -1,5 +1,6 @@
-"""Calls the recipe "Workers that other members call" in the real servers, through a restart."""
+"""Calls and scrapes the FastAPI recipe, cut down to have no job, in the real servers, through a restart."""
 
+import re
 import signal
 import sys
 import threading
@@ -19,14 +20,13 @@ pytestmark = [pytest.mark.long, pytest.mark.skipif(sys.platform == "win32", reas
 
 CALLERS = 3
 GROUP = "agents"
-SERVER = 'Server(config, coordinator, "agents")'
 ROUTES = """
 import asyncio, os, pathlib
 
 @app.post("/work")
-async def work(request: Request):
+async def work_briefly():
     await asyncio.sleep(0.2)  # so that calls are open at the signal
-    return {"name": request.state.name, "pid": os.getpid()}
+    return {"name": app.state.coordinator.member_id, "pid": os.getpid()}
 
 def finishing(server):
     server.finish_conversations(pathlib.Path("done").exists, timeout=600)
@@ -34,11 +34,13 @@ def finishing(server):
 """
 
 
-def write_agent(site, server=SERVER):
-    """Save the recipe with more routes. The test's nodes are on loopback, so its port can be too."""
-    recipe = RECIPES["agent.py"]
-    assert SERVER in recipe
-    site.write("agent.py", recipe.replace(SERVER, server).replace("0.0.0.0", "127.0.0.1") + ROUTES)
+def write_agent(site, changes=None):
+    """Save the recipe with more routes, after replacing each key of `changes` with its value."""
+    recipe = RECIPES["service.py"]
+    for old, new in {"on_ready=work": "", **(changes or {})}.items():
+        assert recipe.count(old) == 1
+        recipe = recipe.replace(old, new)
+    site.write("agent.py", recipe + ROUTES)
 
 
 def command_of(site, way):
@@ -52,6 +54,16 @@ def command_of(site, way):
 
 def members_of(site):
     return site.peer.get_members_with_capabilities(GROUP).get(LIMIT)
+
+
+def is_scrape_complete(site):
+    """Return whether a scrape of the outer port reports exactly the processes that are members."""
+    try:
+        reply = httpx2.get(f"http://127.0.0.1:{site.port}/gossip/metrics", trust_env=False, timeout=LIMIT)
+    except httpx2.TransportError:  # a member may answer calls before the outer server listens
+        return False
+    scraped = re.findall(r'^gossipgroups_reachable{worker="(\d+)-', reply.text, re.M)
+    return sorted(scraped) == sorted(member.rpartition("-")[2] for member in members_of(site))
 
 
 @contextmanager
@@ -106,11 +118,12 @@ def test_restart_loses_no_call_and_the_member_is_the_worker_that_replied(site, w
             site.hang_up()
         site.wait(lambda: len(set(repliers) - old) >= workers and old.isdisjoint(members_of(site)))
     print(f"{way}: none of {len(repliers)} calls failed")
+    site.wait(lambda: is_scrape_complete(site))
     stop(site)
 
 
 def test_worker_finishes_its_conversations(site):
-    write_agent(site, f"finishing({SERVER})")
+    write_agent(site, {"server.in_lifespan": "finishing(server).in_lifespan"})
     site.peer.create_group(GROUP).get(LIMIT)
     site.launch(command_of(site, "single"), [])
     site.wait(lambda: "startup complete" in site.log)
@@ -126,7 +139,7 @@ def test_worker_finishes_its_conversations(site):
 
 @pytest.mark.parametrize("way", ["single", "gunicorn"])
 def test_refused_join_stops_the_worker(site, way):
-    write_agent(site, 'Server(config, coordinator, "agents", "billing")')
+    write_agent(site, {'coordinator, "agents")': 'coordinator, "agents", "billing")'})
     site.peer.join_group(GROUP, member_id="billing", create=True).get(LIMIT)
     site.launch(command_of(site, way), [])
     assert site.server.wait(LIMIT) != 0

@@ -26,11 +26,11 @@ from tests.support.waiting import LIMIT, address_of, free_port, wait_until
 pytestmark = [pytest.mark.long, pytest.mark.skipif(sys.platform == "win32", reason="the servers need fork")]
 
 RECIPES = {
-    block.code.partition("\n")[0].removeprefix("# "): block.code
+    block.code.partition("\n")[0].removeprefix("# "): block.code.replace("0.0.0.0", "127.0.0.1")
     for block in blocks_of(ROOT / "docs" / "servers.md")
-    if block.language in ("python", "ini")
+    if block.language in ("python", "ini", "text")
 }
-"""The page's files, by the name in their first line."""
+"""The page's files, by the name in their first line. They listen on loopback, as the tests' nodes do."""
 OUTAGE = float(os.environ.get("GOSSIPGROUPS_OUTAGE", "0"))
 RECOVERY_SECONDS = 15
 
@@ -60,11 +60,15 @@ worker_enable_remote_control = False
 """
 
 
+def report_missing(what):
+    report = pytest.fail if os.environ.get("GOSSIPGROUPS_SERVERS") == "required" else pytest.skip
+    report(f"needs {what}")
+
+
 def needs(*packages):
     for package in packages:
         if find_spec(package) is None:
-            report = pytest.fail if os.environ.get("GOSSIPGROUPS_SERVERS") == "required" else pytest.skip
-            report(f"needs the package {package}")
+            report_missing(f"the package {package}")
 
 
 class Site:
