@@ -16,6 +16,13 @@ install_packages() {
     apt-get update -q && apt-get install -qy --no-install-recommends "$@"
 }
 
+# unpack_package NAME: puts a package's programs into the path. Installing it would start a server.
+unpack_package() {
+    apt-get update -q
+    (cd "$scratch" && apt-get download "$1" && dpkg -x "$1"_*.deb "$1")
+    PATH="$PATH:$scratch/$1/usr/bin:$scratch/$1/usr/sbin"
+}
+
 # python_from_conda VERSION: prints the path of conda-forge's build, or else that of the installed Python.
 # It has profile-guided optimisation, which saves a fifth of the time that pyenv's takes.
 installed=$(command -v python3)
@@ -41,13 +48,14 @@ install_tox() {
     python -m pip install tox tox-uv
 }
 
-# Installs Chromium, the network namespace tools, faketime and promtool, if they are missing.
+# Installs Chromium, the network namespace tools, faketime, Prometheus and HAProxy, if they are missing.
 install_test_programs() {
     { command -v chromium && command -v chromedriver; } >/dev/null || install_packages chromium chromium-driver
     { command -v ip && command -v nft && command -v faketime; } >/dev/null || install_packages iproute2 nftables faketime
-    if ! command -v promtool >/dev/null; then
-        # Unpacked only: the installed package starts a server.
-        apt-get update -q && (cd "$scratch" && apt-get download prometheus && dpkg -x prometheus_*.deb prometheus)
-        PATH="$PATH:$scratch/prometheus/usr/bin"
+    { command -v promtool && command -v prometheus; } >/dev/null || unpack_package prometheus
+    if ! command -v haproxy >/dev/null; then
+        unpack_package haproxy
+        # Its shared libraries.
+        apt-get satisfy -qy --no-install-recommends "$(dpkg-deb --field "$scratch"/haproxy_*.deb Depends)"
     fi
 }
