@@ -132,6 +132,45 @@ def test_shared_sync_transport_closes_whenever_its_last_block_ends():
         assert len(closes) == earlier_closes + 1
 
 
+class CountedCloses(httpx2.BaseTransport):
+    count = 0
+
+    def close(self):
+        self.count += 1
+
+
+@pytest.mark.parametrize("ends_its_block", [False, True])
+def test_last_block_closes_the_transport_after_a_client_was_closed_by_hand(ends_its_block):
+    closes = CountedCloses()
+    shared = GroupTransport(get_coordinator("gossip://", "a"), GROUP, transport=closes)
+    first = httpx2.Client(transport=shared).__enter__()
+    first.close()
+    if ends_its_block:
+        first.__exit__()
+    for _ in range(2):
+        closes.count = 0
+        with httpx2.Client(transport=shared):
+            with httpx2.Client(transport=shared):
+                pass
+            assert closes.count == 0
+        assert closes.count == 1
+
+
+@simulated
+async def test_close_by_hand_does_not_let_later_blocks_cut_off_a_block_that_is_still_open(world):
+    async def program(coordinator):
+        shared = AsyncGroupTransport(coordinator, GROUP)
+        async with httpx2.AsyncClient(transport=shared) as lasting:
+            await httpx2.AsyncClient(transport=shared).aclose()
+            call = asyncio.create_task(lasting.post(f"http://{GROUP}/reply/2"))
+            async with httpx2.AsyncClient(transport=shared):
+                await asyncio.sleep(1)
+            return (await call).text
+
+    world.serve("a")
+    assert await world.call(program) == "a"
+
+
 @simulated
 async def test_unsent_request_goes_elsewhere_while_its_caller_handles_another_exception(world):
     def refuse_a(request):
