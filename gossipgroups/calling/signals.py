@@ -43,6 +43,16 @@ class _SharedHandler:
             self._restore_previous()
             signal.raise_signal(number)
 
+    @property
+    def __self__(self) -> object:
+        """The plain server whose handler this one has displaced, if any.
+
+        sse-starlette finds that server by this attribute of the current handler. Otherwise it would miss the
+        server's stop, which would then wait for ever for an event stream on the server's own port.
+        """
+        owner = getattr(self._previous, "__self__", None)
+        return owner if isinstance(owner, uvicorn.Server) else None
+
     def uninstall(self) -> None:
         current = signal.getsignal(self._number)
         if current is self or not _belongs_to_a_server(current):  # a later server still needs its handler

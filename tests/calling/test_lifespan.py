@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager, suppress
 import httpx2
 import pytest
 import uvicorn
+from sse_starlette import EventSourceResponse
 from sse_starlette.sse import AppStatus
 from starlette.applications import Starlette
 from starlette.responses import PlainTextResponse
@@ -30,7 +31,15 @@ class Worker:
             await asyncio.sleep(float(request.query_params.get("seconds", 0)))
             return PlainTextResponse(request.state.greeting)
 
-        self.app = Starlette(routes=[Route("/", greet)], lifespan=self._lifespan)
+        async def ticks():
+            while True:
+                yield "tick"
+                await asyncio.sleep(1)
+
+        async def stream(request):
+            return EventSourceResponse(ticks())
+
+        self.app = Starlette(routes=[Route("/", greet), Route("/ticks", stream)], lifespan=self._lifespan)
         self.server = Server(config_of(self.app, port=port, lifespan="auto"), coordinator, GROUP, member_id)
         self.host = uvicorn.Server(config_of(self.app, port=80, lifespan="on"))
         self.stages, self.signals = [], []
@@ -74,6 +83,27 @@ async def test_either_server_stops_the_other_and_the_open_call_finishes(world, s
         assert worker.signals == ([] if stop == "host" else [signal.SIGTERM])
 
     await world.call(program)
+
+
+@pytest.mark.parametrize("stop", ["signal", "host"])
+@simulated
+async def test_worker_exits_although_an_event_stream_is_open_on_its_own_port(world, stop, monkeypatch):
+    # uvicorn's command takes the handler before the application imports sse-starlette, which patches it.
+    monkeypatch.setattr(uvicorn.Server, "handle_exit", AppStatus.original_handler)
+
+    async def program(coordinator):
+        worker = Worker(coordinator)
+        running = asyncio.create_task(worker.run())
+        await asyncio.sleep(1)
+        async with httpx2.AsyncClient(verify=False) as direct, direct.stream("GET", "http://client/ticks"):
+            if stop == "signal":
+                signal.raise_signal(signal.SIGTERM)
+            else:
+                worker.host.should_exit = True  # as at its limit of requests
+            await asyncio.wait([running], timeout=5)
+            return list(worker.stages)
+
+    assert await world.call(program) == ["started", "ended"]
 
 
 @simulated
