@@ -24,6 +24,8 @@ from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.registers import encode_capabilities
 from gossipgroups.reactor.futures import Future
 
+MAX_PORT = 65535
+
 
 class ServerMember:
     """Lasts as long as its server, and joins once in each run. Any thread may call the plain methods."""
@@ -51,7 +53,10 @@ class ServerMember:
     def update(self, changes: dict[str, Any]) -> Request[None]:
         """Change some capabilities. Raises `InvalidValue` or `LimitExceeded`, and then changes nothing."""
         with self._lock:
-            encode_capabilities(_marked(self.capabilities | changes, is_draining=self._may_drain))
+            if self._may_drain:
+                _check_room_for_drain(self.capabilities | changes)
+            else:
+                encode_capabilities(self.capabilities | changes)
             # A program may pass back all that it has read, including the port that the server chose.
             if "port" in changes and changes["port"] != self.capabilities.get("port"):
                 self._given_port = port_of(changes)
@@ -61,7 +66,7 @@ class ServerMember:
     def keep_room_for_drain(self) -> None:
         """Count the capability of a drain towards the size limit, because a stop could not make room."""
         with self._lock:
-            encode_capabilities(_marked(self.capabilities, is_draining=True))
+            _check_room_for_drain(self.capabilities)
             self._may_drain = True
 
     async def stay_joined(self, listeners: list[Any], *, has_random_port: bool) -> None:
@@ -113,6 +118,13 @@ class ServerMember:
 
         converged.call_when_done(pass_on)
         return Request(published)
+
+
+def _check_room_for_drain(capabilities: dict[str, Any]) -> None:
+    """Raise `LimitExceeded` unless a drain can be published, whichever port the server may yet get."""
+    if port_of(capabilities) is None:
+        capabilities = capabilities | {"port": MAX_PORT}
+    encode_capabilities(_marked(capabilities, is_draining=True))
 
 
 def _marked(capabilities: dict[str, Any], *, is_draining: bool) -> dict[str, Any]:

@@ -2,7 +2,7 @@
 
 import asyncio
 import signal
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from itertools import count
 
 import httpx2
@@ -13,9 +13,9 @@ from gossipgroups import InvalidValue, LimitExceeded, get_coordinator
 from gossipgroups.calling import Server
 from gossipgroups.calling.choice import DRAINING
 from gossipgroups.calling.conversations import SESSION_IDLE_TIME, Conversations
-from gossipgroups.protocol.registers import MAX_CAPABILITIES
+from gossipgroups.protocol.registers import MAX_CAPABILITIES, encode_capabilities
 from gossipgroups.testing import Constant, Line
-from tests.calling.world import GROUP, config_of, reply, simulated
+from tests.calling.world import GROUP, config_of, read_body, reply, simulated
 
 LEAVE_TIME = 2
 """Seconds from the end of the conversations to the exit of an idle server."""
@@ -273,6 +273,40 @@ async def test_request_limit_begins_the_wait_and_the_next_run_is_not_draining(wo
     caplog.set_level("INFO", "uvicorn.error")
     await world.call(program)
     assert caplog.text.count("Maximum request limit") == 1
+
+
+@simulated
+async def test_largest_capabilities_that_are_accepted_leave_room_for_the_port_and_the_drain(world):
+    def largest_server(coordinator):
+        for size in range(MAX_CAPABILITIES, 0, -1):
+            server = Server(config_of(make_app()), coordinator, GROUP, card="x" * size)
+            with suppress(LimitExceeded):
+                server.finish_conversations(lambda: False, timeout=2)
+                return server
+
+    async def program(coordinator):
+        agent = Agent(coordinator, largest_server(coordinator), None)
+        await asyncio.sleep(1)
+        agent.server.should_exit = True
+        await asyncio.sleep(1)
+        assert len(encode_capabilities(await agent.published())) == MAX_CAPABILITIES
+        assert DRAINING in await agent.published()
+        await agent.serving
+
+    await world.call(program)
+
+
+@simulated
+async def test_drain_that_cannot_be_announced_is_reported_and_still_waits(world, caplog):
+    async def program(coordinator):
+        async with agent_of(coordinator, lambda: False, limit=3) as agent:
+            agent.server.capabilities["card"] = bytes(MAX_CAPABILITIES)
+            agent.server.should_exit = True
+            await asyncio.sleep(2.9)
+            assert await agent.published()
+
+    await world.call(program)
+    assert "cannot announce its stop: capabilities" in caplog.text
 
 
 def test_invalid_arguments_are_refused_and_room_is_kept_for_the_capability():
