@@ -11,8 +11,10 @@ from typing import Any
 from gossipgroups.api.arguments import Name
 from gossipgroups.calling.log import logger
 from gossipgroups.calling.loops import current_time
+from gossipgroups.calling.open_requests import OpenRequest, OpenRequests
 from gossipgroups.calling.sessions import find_session
 from gossipgroups.calling.uvicorn_internals import App
+from gossipgroups.errors import shortened
 
 IsDone = Callable[[], bool | Awaitable[bool]]
 """Returns whether the application has no open conversation."""
@@ -23,15 +25,13 @@ SESSION_IDLE_TIME = 30 * 60
 
 
 class Conversations:
-    """ASGI middleware that follows the open MCP sessions, and the requests that have no reply yet.
+    """ASGI middleware that follows the open MCP sessions.
 
     The headers of a reply must reach it as a list, because it reads them.
     """
 
     def __init__(self, app: App) -> None:
         self._app = app
-        self.unanswered: set[object] = set()
-        """A token for each request whose reply has not begun."""
         self._last_used: OrderedDict[str, float] = OrderedDict()
         """The open sessions, in the order of their latest use."""
         self._open_requests: Counter[str] = Counter()
@@ -52,19 +52,13 @@ class Conversations:
 
     async def _run_outside_session(self, scope: Any, receive: Any, send: Any) -> None:
         async def notice_reply(message: Any) -> None:
-            if message["type"] == "http.response.start":
-                self.unanswered.discard(token)
-                if message["status"] < 400 and (issued := find_session(message["headers"])) is not None:
-                    self._forget_abandoned()
-                    self._mark_used(issued)
+            is_accepted = message["type"] == "http.response.start" and message["status"] < 400
+            if is_accepted and (issued := find_session(message["headers"])) is not None:
+                self._forget_abandoned()
+                self._mark_used(issued)
             await send(message)
 
-        token = object()
-        self.unanswered.add(token)
-        try:
-            await self._app(scope, receive, notice_reply)
-        finally:
-            self.unanswered.discard(token)
+        await self._app(scope, receive, notice_reply)
 
     async def _run_in_session(self, session: str, scope: Any, receive: Any, send: Any) -> None:
         async def notice_end(message: Any) -> None:
@@ -102,15 +96,18 @@ class Conversations:
 class ConversationWait:
     """One wait for the end of a server's conversations."""
 
-    def __init__(self, conversations: Conversations, is_done: IsDone | None, group: Name) -> None:
-        self._conversations, self._is_done, self._group = conversations, is_done, group
+    def __init__(
+        self, conversations: Conversations, requests: OpenRequests, is_done: IsDone | None, group: Name
+    ) -> None:
+        self._conversations, self._requests = conversations, requests
+        self._is_done, self._group = is_done, group
         self._obstacle = "its callers may not have heard of the stop"
         self._has_logged_error = False
 
     async def run(self) -> None:
         """Return when no conversation is open. Call this once callers have stopped beginning new ones."""
-        # Later requests only continue conversations, and might never leave a gap.
-        may_begin_one = set(self._conversations.unanswered)
+        # Later requests only continue conversations, and might never leave a gap. They end after the leave.
+        may_begin_one = self._requests.list_work()
         while await self._is_any_open(may_begin_one):  # noqa: ASYNC110  # the application has no event
             await asyncio.sleep(CHECK_INTERVAL)
 
@@ -124,9 +121,12 @@ class ConversationWait:
             reason=self._obstacle,
         )
 
-    async def _is_any_open(self, may_begin_one: set[object]) -> bool:
-        if count := len(may_begin_one & self._conversations.unanswered):
-            self._obstacle = f"{count} requests from before the stop have no reply"
+    async def _is_any_open(self, may_begin_one: list[OpenRequest]) -> bool:
+        if unfinished := self._requests.list_work(among=may_begin_one):
+            self._obstacle = (
+                f"{len(unfinished)} requests from before the stop have no reply or have not ended, "
+                f"such as {shortened(str(unfinished[0]))}"
+            )
             return True
         if not await self._ask_application():
             return True
@@ -141,7 +141,9 @@ class ConversationWait:
         try:
             result = self._is_done()
             is_done = bool(await result if isawaitable(result) else result)
-        except Exception as error:  # to leave now could lose conversations
+        except (Exception, asyncio.CancelledError) as error:  # to leave now could lose conversations
+            if _is_cancelled():  # otherwise, the function has only awaited a cancelled task
+                raise
             self._obstacle = f"is_done raised {error!r}"
             if not self._has_logged_error:
                 self._has_logged_error = True
@@ -155,3 +157,8 @@ class ConversationWait:
         if not is_done:
             self._obstacle = "is_done returned false"
         return is_done
+
+
+def _is_cancelled() -> bool:
+    task = asyncio.current_task()
+    return task is not None and task.cancelling() > 0

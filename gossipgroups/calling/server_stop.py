@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from itertools import count
 from math import ceil
 from typing import Any
 
@@ -14,6 +15,7 @@ from gossipgroups.api.arguments import Name
 from gossipgroups.calling.advertising import GRACE
 from gossipgroups.calling.log import logger
 from gossipgroups.calling.loops import current_time
+from gossipgroups.calling.open_requests import OpenRequests
 from gossipgroups.calling.server_connections import (
     Stream,
     carries_events,
@@ -47,24 +49,40 @@ class Stop:
         self._connections = connections_of(server)
         configured = server.config.timeout_graceful_shutdown
         self._limit = max(MIN_DRAIN, default_limit if configured is None else configured)
-        self._deadline = current_time() + self._limit
+        self._began = current_time()
+        self._deadline = self._began + self._limit
 
     @property
     def may_wait(self) -> bool:
         """Whether neither the limit nor a second Ctrl-C has come."""
         return not self._server.force_exit and current_time() < self._deadline
 
-    async def drain(self, session_posts: SessionPosts) -> None:
-        """Wait for the open requests, because uvicorn's shutdown closes WebSockets at once."""
+    async def drain(
+        self, requests: OpenRequests, session_posts: SessionPosts, may_postpone: Callable[[], bool]
+    ) -> None:
+        """Wait for the open requests, because uvicorn's shutdown closes WebSockets at once.
+
+        While `may_postpone`, the limit does not begin until the work that is open now has ended.
+        """
+
+        def count_awaited() -> int:
+            return count_requests(server) - requests.count_mcp_listeners()
+
         server = self._server
         may_close_early = not has_lame_duck_period(server)
-        while count_requests(server) and self.may_wait:
+        work = requests.list_work()
+        for tick in count(1):
+            if may_postpone() and requests.list_work(among=work):
+                await server.on_tick(tick)  # it keeps the Date header and gunicorn's heartbeat current
+                self._deadline = current_time() + self._limit
+            if not count_awaited() or not self.may_wait:
+                break
             if may_close_early and not session_posts.count:
                 self._refuse_new_requests()
                 may_close_early = False
             await asyncio.sleep(DRAIN_CHECK_INTERVAL)
-        if count := count_requests(server):
-            self._warn_of_overrun(count, "open requests")
+        if remaining := count_awaited():
+            self._warn_of_overrun(remaining, "open requests")
         if server.config.timeout_graceful_shutdown is not None:  # or uvicorn would wait as long again
             server.config.timeout_graceful_shutdown = max(1, ceil(self._deadline - current_time()))
 
@@ -121,7 +139,7 @@ class Stop:
                 if stream.connection in self._connections and is_closing(stream.connection):
                     stream.abort()
 
-    def _warn_of_overrun(self, count: int, kind: str) -> None:
+    def _warn_of_overrun(self, number: int, kind: str) -> None:
         if self._server.force_exit:
             return
         is_unlimited = self._server.config.timeout_graceful_shutdown is None
@@ -129,8 +147,8 @@ class Stop:
             "the server of group %(group_id)r still has %(count)d %(kind)s after %(seconds)g s: "
             "%(effect)s; timeout_graceful_shutdown sets the limit for all of them",
             group_id=self._group,
-            count=count,
+            count=number,
             kind=kind,
-            seconds=self._limit,
+            seconds=round(self._deadline - self._began, 3),
             effect=_UNLIMITED_EFFECT if is_unlimited else "they are cut off",
         )

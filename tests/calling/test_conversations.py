@@ -19,14 +19,29 @@ from tests.calling.world import GROUP, config_of, read_body, reply, simulated
 
 LEAVE_TIME = 2
 """Seconds from the end of the conversations to the exit of an idle server."""
+MEDIA_TYPES = {"events": b"text/event-stream", "lines": b"application/x-ndjson"}
+A2A = {"a2a-version": "1.0"}
+
+
+async def stream(receive, send, media_type, seconds):
+    await read_body(receive)
+    await send({"type": "http.response.start", "status": 200, "headers": [(b"content-type", media_type)]})
+    await asyncio.sleep(seconds)
+    await send({"type": "http.response.body", "body": b"done"})
 
 
 def make_app():
-    """Answers /STATUS/SECONDS. A request without a session gets a new one, if its query asks for that."""
+    """Answers /STATUS/SECONDS. A request without a session gets a new one, if its query asks for that.
+
+    With one of the `MEDIA_TYPES` in place of the status, it sends the headers at once.
+    """
     numbers = count(1)
 
     async def app(scope, receive, send):
-        status, seconds = scope["path"][1:].split("/")
+        status, seconds, *_ = scope["path"][1:].split("/")
+        if status in MEDIA_TYPES:
+            await stream(receive, send, MEDIA_TYPES[status], int(seconds))
+            return
         await asyncio.sleep(float(seconds))
         issued = [(b"Mcp-Session-Id", b"%d" % next(numbers))] if scope["query_string"] else []
         await reply(send, "done", int(status), iter(issued))
@@ -148,6 +163,89 @@ async def test_requests_that_continue_conversations_do_not_prolong_the_wait(worl
     await world.call(program)
 
 
+async def in_pieces(body):
+    for start in range(0, len(body), 10):
+        yield body[start : start + 10]
+        await asyncio.sleep(0.01)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("method", "path", "options"),
+    [
+        ("POST", "/events/14", {"headers": {"mcp-method": "tools/call"}}),
+        ("POST", "/events/14", {"headers": A2A, "json": {"method": "SendStreamingMessage"}}),
+        ("POST", "/events/14", {"headers": A2A, "json": ["SubscribeToTask"]}),
+        ("POST", "/events/14", {"headers": A2A, "content": b"[" * 100_000}),
+        ("POST", "/events/14/message:stream", {"headers": A2A}),
+        ("GET", "/lines/14", {}),
+    ],
+)
+@simulated
+async def test_server_stays_until_a_reply_that_has_begun_has_ended(world, caplog, method, path, options):
+    async def program(coordinator):
+        async with agent_of(coordinator) as agent:
+            call = asyncio.create_task(agent.http.request(method, path, **options))
+            agent.server.should_exit = True
+            await asyncio.sleep(13)
+            assert await agent.published()
+            assert (await call).text == "done"
+
+    await world.call(program)
+    assert "WARNING" not in caplog.text
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("method", "path", "headers", "body", "seconds"),
+    [
+        ("POST", "", {"mcp-method": "subscriptions/listen"}, b"", 3),
+        ("GET", "", {}, b"", 10),
+        ("POST", "/tasks/17:subscribe", A2A, b"", 10),
+        ("POST", "", A2A, b'{"params": {"id": "17"}, "method": "SubscribeToTask"}', 10),
+        ("POST", "", {"a2a-version": "0.3"}, b'{"method": "tasks/resubscribe"}', 10),
+    ],
+)
+@simulated
+async def test_subscription_does_not_hold_the_stop(world, method, path, headers, body, seconds):
+    async def program(coordinator):
+        async with agent_of(coordinator) as agent:
+            options = {"headers": headers, "content": in_pieces(body)}
+            call = asyncio.create_task(agent.http.request(method, f"/events/1000{path}", **options))
+            agent.server.should_exit = True
+            assert await agent.exits_within(seconds)
+            with pytest.raises(httpx2.RemoteProtocolError):
+                await call
+
+    await world.call(program)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("limit", "is_finished"), [(60, True), (6, False)])
+@simulated
+async def test_request_that_begins_during_the_wait_has_the_rest_of_the_timeout(
+    world, caplog, limit, is_finished
+):
+    heartbeats = []
+
+    async def notify():
+        heartbeats.append(trio.current_time())
+
+    async def program(coordinator):
+        config = {"callback_notify": notify, "timeout_notify": 0}
+        calls = []
+        async with agent_of(coordinator, lambda: calls, limit, **config) as agent:
+            agent.server.should_exit = True
+            await asyncio.sleep(3)
+            calls.append(asyncio.create_task(agent.http.post("/events/20")))
+            await asyncio.wait(calls)
+            assert (calls[0].exception() is None) == is_finished
+            assert (trio.current_time() - heartbeats[-1] < 2) == is_finished
+
+    await world.call(program)
+    assert ("still has 1 open requests" not in caplog.text) == is_finished
+
+
 @pytest.mark.long
 @pytest.mark.parametrize(("method", "status"), [("DELETE", 200), ("DELETE", 405), ("POST", 404)])
 @simulated
@@ -192,6 +290,12 @@ async def test_session_without_requests_is_forgotten(autojump_clock, nursery):
     assert conversations.count_sessions() == 1
 
 
+async def await_cancelled_task():
+    task = asyncio.create_task(asyncio.sleep(1))
+    task.cancel()
+    await task
+
+
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("is_done", "path", "reason"),
@@ -200,7 +304,8 @@ async def test_session_without_requests_is_forgotten(autojump_clock, nursery):
         (lambda: 1 / 0, "/200/0", "is_done raised ZeroDivisionError"),
         (lambda: asyncio.Event().wait(), "/200/0", "is_done has not returned"),
         (None, "/200/0?new", "1 MCP sessions are open"),
-        (None, "/200/6", "1 requests from before the stop have no reply"),
+        (await_cancelled_task, "/200/0", "is_done raised CancelledError"),
+        (None, "/200/6", "1 requests from before the stop have no reply or have not ended, such as 'POST /2"),
     ],
 )
 @simulated
