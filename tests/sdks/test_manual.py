@@ -21,7 +21,7 @@ def save_listings(folder):
             (folder / block.code.split()[1]).write_text(block.code, "utf-8")
     (call,) = [block.code for block in blocks_of(ROOT / "README.md") if "AsyncOpenAI" in block.code]
     chat = (folder / "chat.py").read_text("utf-8")
-    start, end = chat.index("        http = "), chat.index("            stream = ")
+    start, end = chat.index("        transport = "), chat.index("            stream = ")
     readme = f"{chat[:start]}{indent(call, 8 * ' ')}\n        async with llm:\n{chat[end:]}"
     (folder / "readme.py").write_text(readme, "utf-8")
 
