@@ -35,6 +35,7 @@ groups:
           description: Every node is down or cannot be scraped. If you have retired the cluster, silence this alert for a week.
 
       # A node has no metrics until it has joined, and a blocked event loop cannot serve them.
+      # An instance with several workers is silent only if all of them are.
       - alert: GossipgroupsNodeSilent
         expr: (up unless on (job, instance) gossipgroups_reachable) and on (job) gossipgroups_reachable
         for: 10m
