@@ -43,9 +43,23 @@ only when a single section does not fit.
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Config:
-    """The settings of one coordinator. Use a preset, then `.but(field=value)`.
+    """The immutable settings of one coordinator. Start from a preset, and change fields with `but`.
 
-    Times are in seconds, and n is the number of live nodes.
+    docs/configuration.md#fields describes the fields, which a URL can also set. Times are numbers of seconds,
+    and n is the number of live nodes.
+
+    Raises `InvalidValue` unless:
+
+    - each value is a positive number below 10⁹, or is 0 where its description allows that;
+    - each count is an integer;
+    - `probe_timeout_min` ≤ `probe_timeout` < `probe_period`.
+
+    Example:
+        from gossipgroups import Config, get_coordinator
+
+        patient = Config.lan().but(silent_timeout=10, suspicion_multiplier=10)  # outlasts an outage of 10 s
+        with get_coordinator("gossip:///patient-workers", "alice", config=patient) as coordinator:
+            coordinator.join_group("workers", create=True).get()
     """
 
     probe_period: float = 1.0
@@ -90,7 +104,9 @@ class Config:
     """
     busy_timeout: float = 60.0
     """How long peers keep this node as a member while it sends no acks but its kernel still accepts TCP
-    connections. The largest allowed value is 3,600, and 0 disables this tolerance.
+    connections. The largest allowed value is 3,600, and 0 disables this tolerance. The node also warns once
+    its event loop has been blocked for this long, or for 60 s if the value is 0, whatever its membership
+    lease. A pause of the whole process does not count towards that.
     """
     connections: int = 3
     """Number of outbound TCP connections per process. With more connections, more simultaneous crashes are
@@ -202,7 +218,7 @@ class Config:
 
     @classmethod
     def lan(cls) -> Self:
-        """Return the config for one data centre or several regions: round trips of up to 200 ms."""
+        """Return the default config, for one data centre or several regions: round trips of up to 200 ms."""
         return cls()
 
     @classmethod

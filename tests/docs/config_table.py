@@ -11,6 +11,7 @@ from itertools import pairwise
 from pathlib import Path
 
 from gossipgroups import Config
+from tests.docs.wrapping import filled
 
 PAGE = Path(__file__).parents[2] / "docs" / "configuration.md"
 PRESETS = ("lan", "local", "wan")
@@ -45,17 +46,17 @@ def table() -> str:
 
 
 def meanings() -> str:
-    """Return a list in Markdown. Raises `KeyError` for a field without a docstring."""
-    described, items = descriptions(), []
+    """Return a wrapped list in Markdown. Raises `KeyError` for a field without a docstring."""
+    described, lines = descriptions(), []
     for name in (field.name for field in fields(Config)):
         label = f"[`{name}`]({LINKS[name]})" if name in LINKS else f"`{name}`"
-        items.append(f"- **{label}:** {described[name]}\n")
-    return "".join(items)
+        lines += filled(f"**{label}:** {described[name]}", "- ")
+    return "".join(f"{line}\n" for line in lines)
 
 
 def updated(page: str) -> str:
     """Return the page with a current table and list."""
-    before, after = re.split(r"^\| field \|.*\n(?:\|.*\n)+\n(?:- .*\n)+", page, flags=re.M)
+    before, after = re.split(r"^\| field \|.*\n(?:\|.*\n)+\n(?:[- ] .*\n)+", page, flags=re.M)
     return f"{before}{table()}\n{meanings()}{after}"
 
 
