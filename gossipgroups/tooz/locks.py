@@ -1,4 +1,9 @@
-"""Runs the tooz driver that the option `locks` names, and keeps its password out of errors."""
+"""Runs the tooz driver that the option `locks` names, and keeps its password out of errors.
+
+An error that quotes a URL hides everything from the first place where a password could begin: a login, a
+`password=` option or a nested URL. If it is unclear where the value of `locks` begins and ends, the URL is
+rejected without being quoted.
+"""
 
 from __future__ import annotations
 
