@@ -9,7 +9,8 @@ SECTIONS = {
     "Build": "docs/groups docs/jobs docs/messages docs/servers docs/tooz examples/chat/README",
     "Test": "docs/testing-pytest docs/testing docs/testing-threads docs/simulation",
     "Operate": "docs/deployment docs/kubernetes docs/configuration docs/security docs/troubleshooting",
-    "Reference": "docs/api docs/api-calling docs/api-testing docs/cli docs/logs docs/process CHANGELOG",
+    "Reference": "docs/api docs/api-calling docs/api-testing docs/cli docs/logs docs/process "
+    "docs/simulated-network CHANGELOG",
     "Evidence": "docs/performance docs/results",
     "Internals": "docs/internals/design docs/internals/protocol docs/internals/jobs docs/internals/attacks "
     "docs/internals/simulation docs/internals/histories CONTRIBUTING SECURITY",

@@ -1,14 +1,9 @@
-"""A simulated network in virtual time, for testing programs that use coordinators.
+"""Runs programs that use coordinators on a simulated network, in virtual time.
 
-    async def test_crashed_member_leaves_group(autojump_clock):
-        with SimulatedNetwork(seed=1, hosts=["alpha", "beta"]) as network:
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(network.run, "alpha", agent)
-                nursery.start_soon(network.run, "beta", agent)
-                ...
-                network.crash("alpha")
+Import these names from `gossipgroups.testing`, except `schedules` and `PATIENT`, which are in
+`gossipgroups.testing.strategies`, and the two functions of `gossipgroups.testing.rpc`.
 
-`agent` opens its coordinator with `gossipgroups.open_coordinator`, as in production. See `docs/testing.md`.
+The guide is docs/testing.md, and docs/simulated-network.md says how the simulation differs from real hosts.
 """
 
 from gossipgroups.testing.latency import Constant, Exponential, Latency, LogNormal, Recorded, Uniform

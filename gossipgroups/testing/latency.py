@@ -36,16 +36,16 @@ Chance = Rng  # released in 0.1.0
 
 
 class Latency(Protocol):
-    """A distribution of one-way datagram latencies."""
+    """The protocol of a distribution of one-way latencies. A custom distribution implements `draw`."""
 
     def draw(self, chance: Rng, /) -> float:
-        """Return a non-negative latency in seconds."""
+        """Return a latency in seconds, at least 0. Take all randomness from `chance`, a `random.Random`."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class Constant:
-    """A fixed latency."""
+    """A latency that is always `seconds`."""
 
     seconds: float
 
@@ -59,7 +59,7 @@ class Constant:
 
 @dataclass(frozen=True, slots=True)
 class Uniform:
-    """A latency distributed uniformly between two bounds."""
+    """A latency distributed uniformly between `shortest` and `longest`, in seconds."""
 
     shortest: float
     longest: float
@@ -75,7 +75,7 @@ class Uniform:
 
 @dataclass(frozen=True, slots=True)
 class Exponential:
-    """A fixed minimum latency plus an exponentially distributed delay with the given mean."""
+    """A latency of `shortest` plus an exponentially distributed delay with this `mean`, in seconds."""
 
     mean: float
     shortest: float = 0.0
@@ -91,11 +91,13 @@ class Exponential:
 
 @dataclass(frozen=True, slots=True)
 class LogNormal:
-    """A log-normal latency, which models the heavy tail of real networks."""
+    """A log-normal latency with this `median`, in seconds, which models the heavy tail of real networks.
+
+    `sigma` is the standard deviation of the logarithm. At 1.0, the 99th percentile is ten times the median.
+    """
 
     median: float
     sigma: float
-    """Standard deviation of the logarithm. At 1.0, the 99th percentile is ten times the median."""
 
     def __post_init__(self) -> None:
         _check("median", self.median)
@@ -110,7 +112,7 @@ class LogNormal:
 
 @dataclass(frozen=True, slots=True)
 class Recorded:
-    """Measured latencies, sampled uniformly with replacement."""
+    """A latency drawn uniformly, with replacement, from the measured `samples`, in seconds."""
 
     samples: tuple[float, ...]
 

@@ -22,7 +22,7 @@ BOOKKEEPING_BYTES = 768
 """Per-datagram overhead that the kernel charges to a receive buffer."""
 BUFFER_BYTES = 2 * 212_992
 """Receive buffer size including overhead, regardless of the size requested: Linux's default
-`net.core.rmem_max`, which the kernel doubles (socket(7)).
+`net.core.rmem_max` of 208 KiB, which the kernel doubles (socket(7)).
 """
 REFUSAL_BYTES = 56
 """Size of an ICMP "port unreachable" error, including the quoted start of the datagram."""
@@ -36,10 +36,10 @@ CALM = Uniform(0.0002, 0.002)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Line:
-    """The conditions of a link. Use `.but(field=value)` for a modified copy."""
+    """The conditions of a link. All fields are optional, as in `Line(loss=0.1)`."""
 
     latency: Latency = CALM
-    """One-way latency in seconds. Jitter can reorder datagrams."""
+    """The distribution of the one-way `Latency`. Jitter can reorder datagrams."""
     loss: float = 0.0
     """Fraction of datagrams that are lost."""
     duplication: float = 0.0
@@ -74,7 +74,7 @@ class Line:
                 raise InvalidValue(f"Line.{name} must be a positive number, got {shortened(value)}")
 
     def but(self, **changes: Any) -> Self:
-        """Return a modified copy. Raises `InvalidValue` for an unknown field or an invalid value."""
+        """Return a copy with `changes`. Raises `InvalidValue` for an unknown field or an invalid value."""
         unknown = set(changes) - {field.name for field in fields(self)}
         if unknown:
             raise InvalidValue(f"Line has no field {', '.join(sorted(unknown))}")

@@ -71,12 +71,43 @@ T = TypeVar("T")
 class SimulatedNetwork:
     """A network of hosts with adjustable link conditions and faults. Use it as a context manager.
 
-    The names in `hosts` resolve to 10.0.0.1, 10.0.0.2 and so on. Other addresses can be used without a name.
-    All methods accept either a host name or an IP address. With `sockets`, the TCP connections of async
-    programs use this network too.
+    Coordinators that are opened inside the block use this network. In all methods, a host is a name or an IP
+    address. The guide is docs/testing.md#scenario-tests, and docs/simulated-network.md#hosts-and-addresses
+    says how coordinators get their addresses.
+
+    Args:
+        seed: The random seed, which makes the run repeatable. An exception that escapes the block has it in
+            a note.
+        hosts: Names that resolve to 10.0.0.1, 10.0.0.2 and so on. Other addresses can be used without a name.
+        line: The default conditions of all links.
+        sockets: Whether the TCP connections of async programs use this network too. See
+            docs/simulated-network.md#sockets.
+
+    Example:
+        import trio
+        from trio.testing import MockClock
+
+        from gossipgroups import open_coordinator
+        from gossipgroups.testing import Line, SimulatedNetwork
+
+        async def agent(name):
+            async with open_coordinator(name) as coordinator:
+                await coordinator.join_group("workers", create=True)
+                await trio.sleep(60)
+                return coordinator.get_members("workers")
+
+        async def main():
+            with SimulatedNetwork(seed=1, hosts=["alpha"], line=Line(loss=0.1)) as network:
+                assert await network.run("alpha", agent, "alice") == {"alice"}
+
+        trio.run(main, clock=MockClock(autojump_threshold=0))
     """
 
     open_to_strangers = False
+    """No process outside the test can reach this network.
+
+    :meta private:
+    """
 
     def __init__(
         self, seed: int = 0, *, hosts: Iterable[str] = (), line: Line = Line(), sockets: bool = False
@@ -89,6 +120,7 @@ class SimulatedNetwork:
         if sockets:
             check_support()
         self.seed = seed
+        """The random seed."""
         self._udp = SimulatedUdp(seed, _validate_line(line))
         self._has_sockets = sockets
         self._host_table = Hosts()
@@ -103,9 +135,11 @@ class SimulatedNetwork:
         self._on_exit: ExitStack | None = None
         medium = self._udp.medium
         self.egress: MutableMapping[str, Line] = HostLines(self, medium.egress)
-        """Per-host outgoing conditions, on top of `line`: `network.egress["alpha"] = Line(loss=0.8)`."""
+        """Conditions for outgoing traffic, by host, on top of `line`. For example,
+        `network.egress["alpha"] = Line(loss=0.8)` drops 80 % of what alpha sends, until you delete that
+        entry."""
         self.ingress: MutableMapping[str, Line] = HostLines(self, medium.ingress)
-        """Per-host incoming conditions, on top of `line`."""
+        """Conditions for incoming traffic, by host, on top of `line`."""
         for number, name in enumerate(hosts, 1):
             self.name(name, str(ipaddress.IPv4Address("10.0.0.0") + number))
 
@@ -135,10 +169,10 @@ class SimulatedNetwork:
     # Hosts and programs.
 
     def name(self, name: str, *addresses: str) -> None:
-        """Make `name` resolve to these IP addresses, or stop resolving if none are given.
+        """Make `name` resolve to these IP `addresses`, or fail to resolve if none are given.
 
-        Names are case-insensitive, as in DNS. For an SRV name such as "_gossip._udp.example.com", pass
-        addresses as "host:port".
+        Names are case-insensitive, as in DNS. For an SRV name such as `_gossip._udp.example.com`, give each
+        address as `"host:port"`.
         """
         if is_service(check_name("host name", name)):
             endpoints = (parse_endpoint(address, what="service") for address in addresses)
@@ -152,17 +186,17 @@ class SimulatedNetwork:
         self._names[name.lower()] = tuple(filter(None, numeric))
 
     def translate(self, host: str, outer: str, published: Mapping[int, int] | None = None) -> None:
-        """Put a host behind a NAT with the external address `outer`, such as a router or container host.
+        """Put `host` behind a NAT with the external address `outer`, such as a router or container host.
 
-        Its datagrams appear to come from ephemeral ports on `outer`. Peers can reach it through those ports
-        and through the `published` ones: `{17946: 7946}` forwards external port 17946 to port 7946. Traffic
-        between hosts behind the same NAT is not translated.
+        Its datagrams appear to come from ephemeral ports on `outer`. Peers can reach it only through those
+        ports and through the `published` ones: `{17946: 7946}` forwards external port 17946 to port 7946.
+        Traffic between hosts behind the same NAT is not translated.
         """
         for address in self._addresses(host):
             self._udp.translation.add(address, self.address(outer), published or {})
 
     def move(self, host: str, address: str) -> None:
-        """Change a host's address, as a new DHCP lease or a VM migration would.
+        """Change the IP `address` of `host`, as a new DHCP lease or a VM migration would.
 
         Its coordinators detect the change and advertise the new address, unless they are explicitly bound to
         the old one, in which case they become unreachable. The host's names resolve to the new address.
@@ -183,7 +217,7 @@ class SimulatedNetwork:
                 process.host = new
 
     def address(self, host: str) -> str:
-        """Return a host's IP address. Raises `InvalidValue` unless it has exactly one."""
+        """Return the IP address of `host`. Raises `InvalidValue` unless it has exactly one."""
         found = self._addresses(host)
         if len(found) != 1:
             raise InvalidValue(f"host {host!r} has {len(found)} addresses; specify one of them")
@@ -192,10 +226,10 @@ class SimulatedNetwork:
     async def run(
         self, host: str, program: Callable[..., Awaitable[T]], *args: Any, **kwargs: Any
     ) -> T | None:
-        """Run an async function on a host and return its result, or `None` if `crash` killed it.
+        """Run the trio function `program(*args, **kwargs)` on `host`, and return its result.
 
-        Coordinators that it opens get the host's address, even if they bind to loopback or the wildcard
-        address. Start it with `nursery.start_soon(network.run, "alpha", agent, …)` or `nursery.start`.
+        The result is `None` if `crash` has killed the program. To restart the program, call this method
+        again. Start it with `nursery.start_soon(network.run, "alpha", agent, …)` or `nursery.start`.
 
         Cancelling this call stops the program gracefully, and resumes its host if it is paused.
 
@@ -207,7 +241,7 @@ class SimulatedNetwork:
     async def run_asyncio(
         self, host: str, program: Callable[..., Coroutine[Any, Any, T]], *args: Any, **kwargs: Any
     ) -> T | None:
-        """Run an asyncio program on a host. This is the asyncio counterpart of `run`.
+        """Like `run`, but run the asyncio function `program(*args, **kwargs)` on `host`.
 
         The program gets its own virtual-time event loop, and must open coordinators with `async with`.
         Cancelling this call runs the loop's SIGTERM handler. Without one, it acts like Ctrl-C in
@@ -219,7 +253,7 @@ class SimulatedNetwork:
             return await self._run(host, loop, lambda: loop.run(program(*args, **kwargs)))
 
     async def run_threads(self, host: str, program: Callable[..., T], *args: Any, **kwargs: Any) -> T | None:
-        """Run a blocking function on a host, as the main thread of a process. Otherwise like `run`.
+        """Like `run`, but run the blocking `program(*args, **kwargs)` as the main thread on `host`.
 
         Its threads take turns in virtual time, which the `time` module also reports to the caller's thread
         until the trio run ends. Cancelling this call runs the program's SIGTERM handler, or acts like Ctrl-C.
@@ -287,17 +321,17 @@ class SimulatedNetwork:
 
     @property
     def tally(self) -> Counter[str]:
-        """Datagram counts by outcome: lost, cut, refused, duplicated, reordered, too large and so on."""
+        """The number of datagrams that were `lost`, `cut`, `refused`, `duplicated`, `reordered` and so on."""
         return self._udp.medium.tally
 
     def cut(self, one: str, other: str, *, both: bool = True) -> None:
-        """Drop all datagrams from one host to another, and in the reverse direction if `both`."""
+        """Drop the traffic from the host `one` to the host `other`, and the reverse if `both`."""
         for source in self._addresses(one):
             for target in self._addresses(other):
                 self._udp.medium.cut(source, target, both=both)
 
     def partition(self, *sides: Iterable[str]) -> None:
-        """Drop all datagrams between these sets of hosts. All other hosts form one more set."""
+        """Split the network into `sides`, which are sets of hosts. All other hosts form one more side."""
         if any(isinstance(side, str) for side in sides):
             raise InvalidValue(f"'sides' must be sets of hosts, got {shortened(sides)}; put each in {{}}")
         numeric = [[address for host in side for address in self._addresses(host)] for side in sides]
@@ -311,13 +345,14 @@ class SimulatedNetwork:
         self._udp.medium.mend()
 
     def crash(self, where: str | Address, *, silent: bool = False) -> None:
-        """Crash every process on a host, or only the one at "host:port".
+        """Crash every process on the host `where`, or only one process if `where` is `"host:port"`.
 
-        The host then reports the ports as closed or, if `silent`, stops responding altogether.
+        The host then tells its peers that the ports are closed. If `silent`, it sends nothing, so that peers
+        detect the crash only when their probes time out.
 
         Programs started with `run` end immediately. Python still enters their `finally` blocks, but every
-        wait in them raises, even if shielded. A coordinator opened elsewhere freezes: its pending operations
-        never return, and exiting its block takes `Config.leave_timeout`.
+        wait in them raises, even if shielded. A coordinator opened elsewhere freezes: its operations never
+        return, its snapshot stays unchanged, and exiting its block takes `Config.leave_timeout`.
 
         Raises `InvalidValue` if nothing is running there.
         """
@@ -353,10 +388,10 @@ class SimulatedNetwork:
             process.crash(silent=silent)
 
     def pause(self, host: str, *, busy: bool = False) -> None:
-        """Suspend the programs and coordinators on a host until `resume`, as if the machine were frozen.
+        """Suspend the programs and coordinators on `host` until `resume`, as if the machine were frozen.
 
-        If `busy`, the kernel keeps running, as with a call that holds the GIL or with SIGSTOP, so that peers
-        keep the members for `Config.busy_timeout`.
+        If `busy`, the kernel still accepts connections, as with a call that holds the GIL or with SIGSTOP, so
+        that peers keep the members for `Config.busy_timeout`.
 
         A coordinator opened outside `run` queues operations, and leaves gracefully if it is closed.
         """
@@ -366,7 +401,7 @@ class SimulatedNetwork:
             process.pause()
 
     def resume(self, host: str) -> None:
-        """Resume a paused host."""
+        """Resume `host` after `pause`."""
         self._udp.paused.difference_update(self._addresses(host))
         self._freeze_kernel(host, is_frozen=False)
         for process in self._processes_on(self._addresses(host)):
@@ -376,7 +411,11 @@ class SimulatedNetwork:
                 self._udp.sockets[address].wake()
 
     def set_clock_offset(self, host: str, seconds: float) -> None:
-        """Set a host's wall clock ahead of the correct time, or behind it. Jobs and programs read it."""
+        """Set the wall clock of `host` ahead by `seconds`, which may be negative.
+
+        The offset affects only fencing tokens, the timing of a majority lease's renewals, and the wall time
+        that programs read.
+        """
         if isinstance(seconds, bool) or not isinstance(seconds, int | float) or not abs(seconds) <= 1e9:
             raise InvalidValue(f"a clock offset must be from -1e9 to 1e9 seconds, got {shortened(seconds)}")
         self._clock_offsets.update(dict.fromkeys(self._addresses(host), seconds))
@@ -391,7 +430,10 @@ class SimulatedNetwork:
     # Implementation of `gossipgroups.transport.network.Network`.
 
     async def bind(self, bind: Address, nursery: trio.Nursery | None = None) -> SimulatedDatagrams:
-        """Open a socket on the calling program's host. `nursery`, which 0.2.0 required, is ignored."""
+        """Open a socket on the calling program's host. `nursery`, which 0.2.0 required, is ignored.
+
+        :meta private:
+        """
         await trio.lowlevel.checkpoint()
         process = self._calling_process()
         host, requested = LOOPBACK if process is None else process.host, ipaddress.ip_address(bind.host)
@@ -403,7 +445,10 @@ class SimulatedNetwork:
         return self._udp.bind(bind, process, follows_host=follows_host)
 
     def connections(self, datagrams: Datagrams, config: Config) -> SimulatedConnections | None:
-        """Return a coordinator's TCP connections, or `None` if they are disabled."""
+        """Return a coordinator's TCP connections, or `None` if they are disabled.
+
+        :meta private:
+        """
         address = datagrams.address
         return (
             self._udp.tcp.open(address, self._udp.random_numbers("tcp", address))
@@ -412,45 +457,75 @@ class SimulatedNetwork:
         )
 
     def address_finder(self, datagrams: Datagrams, told: Address) -> AddressFinder:  # released in 0.2.0
-        """Return an `AddressFinder` that detects changes to the host's address."""
+        """Return an `AddressFinder` that detects changes to the host's address.
+
+        :meta private:
+        """
         return HostAddress(datagrams, told)
 
     async def look_up(self, name: str) -> Sequence[str]:
-        """Resolve a host name. The result is empty if the name is unknown."""
+        """Resolve a host name. The result is empty if the name is unknown.
+
+        :meta private:
+        """
         await trio.lowlevel.checkpoint()
         return self._names.get(name.lower(), ())
 
     async def look_up_service(self, service: str) -> Sequence[tuple[str, int]]:
-        """Resolve an SRV name to (host, port) pairs. The result is empty if the name is unknown."""
+        """Resolve an SRV name to (host, port) pairs. The result is empty if the name is unknown.
+
+        :meta private:
+        """
         await trio.lowlevel.checkpoint()
         return self._services.get(service.lower(), ())
 
     def directory(self, cluster: str) -> SharedDirectory:
-        """Return the directory of a cluster."""
+        """Return the directory of a cluster.
+
+        :meta private:
+        """
         return self.neighbours("", cluster)
 
     def neighbours(self, service: str, cluster: str) -> SharedDirectory:
-        """Return the directory that simulates mDNS for a service and cluster."""
+        """Return the directory that simulates mDNS for a service and cluster.
+
+        :meta private:
+        """
         return SharedDirectory(self._announced.setdefault((service, cluster), set()), self._udp)
 
     def random_source(self, address: Address) -> Random:
-        """Return an RNG derived from the seed, the address and the number of times it was bound."""
+        """Return an RNG derived from the seed, the address and the number of times it was bound.
+
+        :meta private:
+        """
         return self._udp.random_numbers("node", address)
 
     def chance(self, address: Address) -> Random:  # released in 0.1.0
-        """Alias of `random_source`."""
+        """Alias of `random_source`.
+
+        :meta private:
+        """
         return self.random_source(address)
 
     def entropy(self, address: Address) -> Entropy:
-        """Return a deterministic, insecure source of random bytes, derived from the seed and the address."""
+        """Return a deterministic, insecure source of random bytes, derived from the seed and the address.
+
+        :meta private:
+        """
         return self._udp.random_numbers("entropy", address).randbytes
 
     def wall_time(self, datagrams: Datagrams) -> float:
-        """Return the virtual wall time on a socket's host."""
+        """Return the virtual wall time on a socket's host.
+
+        :meta private:
+        """
         return WALL_TIME_AT_ZERO + trio.current_time() + self._clock_offsets.get(datagrams.address.host, 0.0)
 
     def spawn(self, run: Callable[[], Awaitable[None]], abandon: Callable[[Exception], None]) -> None:
-        """Run a coordinator alongside the calling asyncio or blocking program."""
+        """Run a coordinator alongside the calling asyncio or blocking program.
+
+        :meta private:
+        """
         process = self._calling_process()
         if process is None or process.loop is None:
             raise InvalidValue(

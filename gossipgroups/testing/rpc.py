@@ -34,16 +34,45 @@ async def call(host: str, function: Callable[..., Awaitable[T]], /, *args: Any, 
 @overload
 async def call(host: str, function: Callable[..., T], /, *args: Any, **kwargs: Any) -> T: ...
 async def call(host: str, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
-    """Run a sync or async function in the program on another host, and return its result or raise its error.
+    """Run a function in the program on another host, and return its result or raise its exception.
 
-    It works in trio and in asyncio. The function runs as a task of the host's oldest running program, so it
-    is paused and killed with that program. Cancelling the call does not recall the request. In
-    `Schedule.play`, an `AssertionError` in the function fails the test even if the caller never receives it.
+    In a test, `gossipgroups.testing.rpc.call` replaces a client that cannot be simulated, such as grpcio.
+    It works in trio and in asyncio. `examples/remote_calls.py` is a property test that uses it.
 
-    Raises `ConnectionRefusedError` if no program is running there, `ConnectionResetError` if the program ends
-    or the function is cancelled during the call, and `TimeoutError` if the request or the reply is still lost
-    after 100 s of retransmissions. The call waits indefinitely for a paused host, and for a machine that went
-    down after it received the request.
+    The request and the reply are delayed and retransmitted, as in TCP. The call waits without a time limit
+    for a paused host, and for a machine that went down after it received the request. If the caller is
+    cancelled, the function may still run. In `Schedule.play`, an `AssertionError` in the function fails the
+    test even if the reply is lost.
+
+    Args:
+        host: The name or address of the simulated host.
+        function: A sync or async function. It runs as a task of the host's oldest running program, so it is
+            paused and killed with that program.
+        *args: The function's arguments. They and its result are not copied, and neither their size nor a
+            simulated NAT affects the call.
+        **kwargs: The function's keyword arguments.
+
+    Raises:
+        ConnectionRefusedError: No program runs on the host.
+        ConnectionResetError: The program ends during the call, or the function is cancelled.
+        TimeoutError: The request or the reply cannot be delivered for 100 s, for example because the machine
+            is already down.
+
+    Example:
+        import asyncio
+
+        from gossipgroups.testing import Schedule, rpc
+
+        rows = []
+
+        async def program(host):
+            if host == "worker":
+                await asyncio.sleep(1)  # until the database has started
+                await rpc.call("database", rows.append, "order 1")
+            await asyncio.Event().wait()
+
+        Schedule(("database", "worker")).play(program, backend="asyncio")
+        assert rows == ["order 1"]
     """
     network = _check_call(host, function)
     done: asyncio.Event | trio.Event = asyncio.Event() if in_asyncio.get() else trio.Event()
@@ -62,7 +91,10 @@ async def call(host: str, function: Callable[..., Any], /, *args: Any, **kwargs:
 
 
 def call_blocking(host: str, function: Callable[..., T], /, *args: Any, **kwargs: Any) -> T:
-    """Like `call`, but for a blocking program. In such a program, the function runs in a new thread."""
+    """Like `call`, but for a blocking program: run `function(*args, **kwargs)` on `host`, and wait for it.
+
+    If the program on that host is a blocking one too, the function runs in a new thread there.
+    """
     network, thread = _check_call(host, function), here.thread
     if thread is None:
         raise InvalidValue(f"cannot block on a call to host {host!r} outside a blocking program; use `call`")

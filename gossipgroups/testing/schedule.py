@@ -40,7 +40,37 @@ __tracebackhide__ = True  # pytest shows the program's and the check's frames
 
 @dataclass(frozen=True)
 class Schedule:
-    """A sequence of steps to apply to these hosts. `seed` determines all randomness."""
+    """A sequence of steps to apply to some hosts. Its `repr` is the code that recreates it.
+
+    Write one by hand, or let `schedules` draw them. The guide is docs/testing.md.
+
+    Attributes:
+        hosts: The names of the simulated hosts.
+        steps: The faults, the steps that end them, and the waits between them. A step that does not apply,
+            such as the crash of a program that has exited, does nothing.
+        seed: The random seed, which makes the run repeatable. See docs/testing.md#reproducibility.
+
+    Example:
+        import asyncio
+
+        from gossipgroups import get_coordinator
+        from gossipgroups.testing import Crash, Schedule, Start, Wait
+
+        seen = {}
+
+        async def agent(host):
+            async with get_coordinator("gossip:///shop", host) as coordinator:
+                await coordinator.join_group("workers", create=True)
+                while True:
+                    seen[host] = await coordinator.get_members("workers")
+                    await asyncio.sleep(1)
+
+        def all_see_each_other(up):
+            return all(seen[host] == up for host in up)
+
+        schedule = Schedule(("alpha", "beta"), (Crash("alpha"), Wait(3), Start("alpha")))
+        schedule.play(agent, backend="asyncio", after_calm=all_see_each_other, within=10)
+    """
 
     hosts: tuple[str, ...]
     steps: tuple[Step, ...] = ()
@@ -62,27 +92,52 @@ class Schedule:
     ) -> None:
         """Run a program on every host in virtual time, and apply the steps.
 
-        `program` is called with the host name on every start. After the last step all faults are cleared, but
-        programs that have exited are not restarted.
+        After the last step comes the recovery: partitions heal, links return to normal and paused hosts
+        resume, but programs that have exited stay down. The run waits for the cleanup of every stopped
+        program, because a pending restart on its host cannot begin sooner, and then for `within` more
+        seconds. It then checks `after_calm`, stops all programs, and checks `final`.
 
-        - `always`: an invariant, checked every 0.1 s from the first step onwards.
-        - `after_calm`: a check that must pass `within` seconds after the faults were cleared and all stopped
-          programs exited. The run then ends. The default is the worst-case recovery time with `Config.lan()`.
-        - `final`: a check of the whole run, called after all programs have exited. It receives the hosts
-          that were running until then.
-        - `backend`: the library that an async program uses, or "threads" for a blocking function. By
-          default it is inferred from the program's code, and is "trio" when in doubt.
-        - `ready`: a check that must pass before the first step. It is tried from 5 s after the start, for up
-          to `ready_within` seconds.
-        - `html`: a file to which a failure writes its whole history as a page.
-        - `sockets`: whether an async program's own TCP connections use the simulated network too.
+        In an async test, this call blocks the test's event loop until it returns.
 
-        The other checks receive the set of running hosts. A check fails by raising `AssertionError` or by
-        returning a falsy value other than `None`. A `RuntimeWarning` reports programs that exited too early
-        to be checked.
+        Args:
+            program: A function that is called with the host name at each start. It should run until it is
+                stopped. See docs/simulated-network.md#programs-that-exit.
+            always: A check that must pass every 0.1 s, from the first step onwards.
+            after_calm: A check that must pass at the end of the recovery.
+            final: A check of the whole run, after all programs have exited. It receives the hosts that were
+                running until then.
+            within: The seconds from the end of all faults and cleanups until `after_calm` is checked. The
+                default is the longest time that nodes with `Config.lan()` can need to reconnect, which is
+                over a minute.
+            backend: `"asyncio"`, `"trio"`, or `"threads"` for a blocking program. By default, it is inferred
+                from the names that appear in the program and in the functions that it calls. If those
+                names do not decide it, it is `"trio"`.
+            ready: A check that must pass before the first step. It is first tried 5 s after the programs
+                start. Without it, the steps begin at that moment.
+            ready_within: The seconds for which `ready` is retried.
+            html: A file to which a failure writes its whole history as a page.
+            sockets: Whether an async program's own TCP connections use the simulated network too. See
+                docs/simulated-network.md#sockets.
 
-        Exceptions from a check, the program or a callback propagate, with the run's history as a note. So do
-        unretrieved exceptions of asyncio tasks. In an async test, this call blocks the test's event loop.
+        Checks:
+            A check is a synchronous function that receives a frozenset of the running hosts. That set
+            includes the hosts that are paused, and those whose program waits to restart. A check fails by
+            raising `AssertionError`, or by returning a falsy value other than `None`.
+
+        Failures:
+            The first exception is raised, with the run's timeline and the schedule as notes. Each of these
+            fails the run, however logging is configured:
+
+            - a failed check;
+            - an exception that ends the program;
+            - an exception in a callback or handler;
+            - an exception of an asyncio task that the program never retrieves;
+            - an `AssertionError` in a job, whose other exceptions count only if they end the program;
+            - with `sockets=True`, an `AssertionError` that a server logs;
+            - a cleanup that takes over 600 s, in which case the error shows where the program was waiting.
+
+            A `RuntimeWarning` reports a run that has tested less than it seems to, for example because
+            programs exited too early to be checked.
         """
         if not isinstance(ready_within, int | float) or not 0 <= ready_within < inf:
             raise InvalidValue(
@@ -186,7 +241,12 @@ def _explain(error: BaseException, history: History, page: Path | None) -> None:
 
 
 def history_of(error: BaseException) -> History:
-    """Return the whole history of the schedule that raised `error`. Raises `InvalidValue` if none did."""
+    """Return the whole history of the schedule that raised `error`. Raises `InvalidValue` if none did.
+
+    The result's `entries` are the faults, joins, leaves, changes of jobs and warnings, in order. Their
+    classes are in `gossipgroups/testing/history.py`. The history holds the last 100,000 entries, and of any
+    older ones only the faults.
+    """
     for note in reversed(getattr(first_exception(error), "__notes__", ())):
         if isinstance(note, _Timeline):
             return note.history

@@ -17,10 +17,49 @@ from gossipgroups.testing.medium import Line
 
 @dataclass(frozen=True, repr=False)
 class Step:
-    """Base class for steps. Define a custom step as a frozen dataclass subclass with `repr=False`."""
+    """The base class of all steps.
+
+    For a custom step, write a subclass that implements `take`, and make it a frozen dataclass with
+    `repr=False`, so that a failing schedule is printed as code. Pass a strategy for it to `schedules` as
+    `also`.
+
+    Example:
+        import asyncio
+        from dataclasses import dataclass
+
+        from gossipgroups.testing import Crash, Schedule, Step
+
+        orders = []
+
+        @dataclass(frozen=True, repr=False)
+        class PlaceOrder(Step):
+            host: str
+
+            def take(self, cluster):
+                if self.host not in cluster.up:
+                    return False
+                orders.append(self.host)
+                return True
+
+        async def agent(host):  # your program
+            await asyncio.Event().wait()
+
+        steps = (Crash("alpha"), PlaceOrder("alpha"), PlaceOrder("beta"))
+        Schedule(("alpha", "beta"), steps).play(agent, backend="asyncio")
+        assert orders == ["beta"]
+    """
 
     def take(self, cluster: Cluster) -> bool | None:
-        """Apply the step. Return `False` if it is not applicable and had no effect."""
+        """Apply the step, without waiting. Return `False` if it is not applicable and had no effect.
+
+        A custom step may use these members of `cluster`:
+
+        - `cluster.up` is the set of running hosts, as a check receives it. It includes the hosts that are
+          paused, and those whose program waits to restart.
+        - `cluster.network` is the `SimulatedNetwork`.
+        - `cluster.crash(host, silent=False)`, `stop(host)`, `start(host)`, `pause(host, busy=False)` and
+          `resume(host)` apply the corresponding step, and return `False` if it is not applicable.
+        """
         raise NotImplementedError
 
     def __repr__(self) -> str:
@@ -45,7 +84,10 @@ class Wait(Step):
 
 @dataclass(frozen=True, repr=False)
 class Crash(Step):
-    """Kill a host's program, like SIGKILL. With `silent`, the entire machine goes down."""
+    """Kill the program on `host`, like SIGKILL. With `silent`, the whole machine goes down.
+
+    See docs/simulated-network.md#crashes.
+    """
 
     host: str
     silent: bool = False
@@ -56,10 +98,11 @@ class Crash(Step):
 
 @dataclass(frozen=True, repr=False)
 class Stop(Step):
-    """Stop a host's program gracefully: its cleanup runs, and its coordinators leave.
+    """Stop the program on `host` gracefully: its cleanup runs, and its coordinators leave.
 
     The program's SIGTERM handler runs, if the simulation knows of one. Otherwise an async program is
-    cancelled, and a threaded one is interrupted as by Ctrl-C.
+    cancelled, and a threaded one is interrupted as by Ctrl-C. See
+    docs/simulated-network.md#how-a-program-is-stopped.
     """
 
     host: str
@@ -70,7 +113,7 @@ class Stop(Step):
 
 @dataclass(frozen=True, repr=False)
 class Start(Step):
-    """Restart the program on a host where it has exited."""
+    """Start the program on `host` again, once its previous run has exited."""
 
     host: str
 
@@ -80,7 +123,10 @@ class Start(Step):
 
 @dataclass(frozen=True, repr=False)
 class Pause(Step):
-    """Suspend a host's program and its coordinators, as when a hypervisor freezes the machine."""
+    """Freeze the whole machine `host`, as a hypervisor might. To its peers, it looks like a lost machine.
+
+    See docs/simulated-network.md#pauses.
+    """
 
     host: str
 
@@ -90,9 +136,10 @@ class Pause(Step):
 
 @dataclass(frozen=True, repr=False)
 class Busy(Step):
-    """Stall a host's program and its coordinators, like a call that holds the GIL, or SIGSTOP.
+    """Freeze the program on `host`, like SIGSTOP or a call that holds the GIL.
 
-    Unlike after `Pause`, its members stay in their groups for `Config.busy_timeout`.
+    Unlike after `Pause`, its kernel still accepts connections, so its members stay in their groups for
+    `Config.busy_timeout`.
     """
 
     host: str
@@ -103,7 +150,7 @@ class Busy(Step):
 
 @dataclass(frozen=True, repr=False)
 class Resume(Step):
-    """Resume a paused or busy host."""
+    """End a `Pause` or `Busy` of `host`. Timers that have expired meanwhile then fire."""
 
     host: str
 
@@ -113,7 +160,7 @@ class Resume(Step):
 
 @dataclass(frozen=True, init=False, repr=False)
 class Partition(Step):
-    """Drop all datagrams between these hosts and all others."""
+    """Drop all traffic between `hosts`, which is a set of names, and the other hosts."""
 
     hosts: frozenset[str]
 
@@ -132,7 +179,7 @@ class Partition(Step):
 
 @dataclass(frozen=True, repr=False)
 class Cut(Step):
-    """Drop all datagrams from one host to another, but not those in the other direction."""
+    """Drop the traffic from the host `source` to the host `target`, in that direction only."""
 
     source: str
     target: str
@@ -153,7 +200,10 @@ class Heal(Step):
 
 @dataclass(frozen=True, repr=False)
 class BadLines(Step):
-    """Set the loss rate and mean latency (in seconds) of all links. `BadLines()` restores the defaults."""
+    """Set the `loss` rate, from 0 to 1, and the mean `latency`, in seconds, of all links.
+
+    `BadLines()` restores the defaults.
+    """
 
     loss: float = 0.0
     latency: float = 0.0

@@ -62,12 +62,16 @@ EMPTY_ODDS, END_ODDS, END_ODDS_AFTER_PATTERN = 64, 4, 2
 PATTERN_ODDS, OMISSION_ODDS = 4, 32  # released in 0.9.0
 
 PATIENT: settings
-"""Settings for tests that play schedules: `@settings(PATIENT, max_examples=200)`.
+"""Hypothesis settings for tests that play schedules: `@settings(PATIENT, max_examples=200)`.
 
-They disable the deadline, which a schedule would exceed, and the explain phase, whose line tracing makes runs
-five times slower. They allow filters that reject most schedules, because drawing one costs far less than
-playing it. They report one failure at a time, because hypothesis would otherwise go on searching after the
-first, and then shrink each."""
+- They disable the deadline, which a schedule would exceed.
+- They suppress the health check `filter_too_much`, so that `assume` may reject most schedules. Drawing one
+  costs far less than playing it.
+- They disable the explain phase, whose line tracing makes runs five times slower.
+- They report one failure in each run, so that shrinking begins at the first failure. To go on searching,
+  and then shrink each failure, add `report_multiple_bugs=True`.
+
+All other settings are those of the active profile."""
 
 
 def __getattr__(name: str) -> settings:
@@ -100,14 +104,40 @@ def schedules(
     also: st.SearchStrategy[Step] | None = None,
     most: int = MOST,
 ) -> st.SearchStrategy[Schedule]:
-    """Return a strategy that generates schedules for these hosts.
+    """Return a hypothesis strategy for schedules with both temporary and lasting faults.
 
-    - `faults`: the fault types to use, such as `[Crash, Busy]`; by default, all but `Busy`. A fault may be
-      temporary or last until the end: a crashed host either restarts or stays down.
-    - `spare`: hosts that never fail, such as a permanent seed. Cuts and partitions can still separate them
-      from other hosts.
-    - `also`: a strategy for custom steps, such as `st.builds(Submit, st.sampled_from(hosts))`.
-    - `most`: the maximum number of faults and custom steps. Short schedules expose races sooner.
+    It needs the `testing` extra. The guide is docs/testing.md. For the steps that it draws, and the way in
+    which they shrink, see docs/simulated-network.md#the-schedules-that-are-drawn.
+
+    Args:
+        hosts: The names of the simulated hosts.
+        faults: The types of fault to use, such as `[Crash, Busy]`. The default has every type except `Busy`.
+        spare: Hosts that suffer only network faults, such as a seed.
+        also: A strategy for custom steps, such as `st.builds(PlaceOrder, st.sampled_from(hosts))`. See
+            `Step`.
+        most: The maximum number of faults and custom steps. Waits, and the steps that end a fault, do not
+            count. Short schedules, such as those of `most=2`, expose races sooner.
+
+    Example:
+        import asyncio
+
+        from hypothesis import given, settings
+
+        from gossipgroups import get_coordinator
+        from gossipgroups.testing import Crash, Stop
+        from gossipgroups.testing.strategies import PATIENT, schedules
+
+        async def agent(host):
+            async with get_coordinator("gossip:///shop", host) as coordinator:
+                await coordinator.join_group("workers", create=True)
+                await asyncio.Event().wait()
+
+        @settings(PATIENT, max_examples=5)
+        @given(schedules(["alpha", "beta"], faults=[Crash, Stop], spare=["alpha"], most=2))
+        def test_agent_never_raises(schedule):
+            schedule.play(agent, backend="asyncio", within=5)
+
+        test_agent_never_raises()
     """
     _validate(hosts, faults, spare, also)
     hosts, faults = tuple(hosts), tuple(faults)  # `build` may run after the caller has changed its lists

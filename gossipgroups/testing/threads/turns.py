@@ -53,9 +53,12 @@ FIRST_PID = 5_000_001
 
 
 class NotSimulated(BaseException):
-    """A program did something that virtual time cannot represent.
+    """A program did something that the simulation cannot represent. `reason` says what, and has the stack.
 
-    It is not an `Exception`, because it is no verdict on the schedule: hypothesis must not shrink it.
+    It is a `BaseException`, because it is no verdict on the schedule, so hypothesis must not shrink it. It
+    fails the test even if the program catches it. For its causes, see
+    docs/simulated-network.md#what-sockets-cannot-do, docs/simulated-network.md#clocks-and-libraries and
+    docs/testing-threads.md#what-is-refused.
     """
 
     def __init__(self, reason: str) -> None:

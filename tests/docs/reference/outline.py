@@ -69,7 +69,7 @@ PAGES = (
             "Property tests": "Schedule strategies.schedules strategies.PATIENT history_of NotSimulated",
             "Steps": "Wait Stop Crash Start Pause Busy Resume Partition Cut Heal BadLines Step",
             "The network": "SimulatedNetwork Line Latency Constant Uniform Exponential LogNormal Recorded",
-            "Stand-ins for services": "rpc.call rpc.call_blocking",
+            "Stand-ins for RPC clients": "rpc.call rpc.call_blocking",
         },
     ),
 )
@@ -80,7 +80,7 @@ NOT_CONSTRUCTED = {
 }
 """Classes whose constructor is left out, because only the library calls it. The same holds for errors."""
 
-WITHOUT_MEMBERS = {"Coordinator"}
+WITHOUT_MEMBERS = {"Coordinator", "Constant", "Exponential", "LogNormal", "Recorded", "Uniform"}
 """Classes whose members mirror those of another class."""
 
 WITHOUT_FIELDS = {"Config"}
