@@ -147,7 +147,7 @@
     const hasPorts = groups.some(({ members }) => members.some(({ capabilities }) => capabilities?.port));
     find("calls-section").hidden = !called_count && !hasPorts;
     const tables = () => [...find("calls").querySelectorAll(".attempts")];
-    const scrolled = new Map(tables().map((table) => [table.dataset.id, [table.scrollLeft, table.scrollTop]]));
+    const scrolled = new Map(tables().map((table) => [table.dataset.id, table.scrollTop]));
     const focused = document.activeElement?.closest(".attempts")?.dataset.id;
     draw("calls", [calls, called_count], () =>
       called_count
@@ -155,7 +155,7 @@
         : [make("p", NO_CALLS, { class: "faint" })],
     );
     for (const table of tables()) {
-      table.scrollTo(...(scrolled.get(table.dataset.id) ?? [0, 0]));
+      table.scrollTop = scrolled.get(table.dataset.id) ?? 0;
       if (table.dataset.id === focused) table.focus({ preventScroll: true });
     }
   };

@@ -19,6 +19,7 @@ from starlette.applications import Starlette
 
 import gossipgroups as gg
 from gossipgroups.formatting.text import printable
+from gossipgroups.runtime.call_counts import MAX_RECENT, OUTCOMES
 from gossipgroups.web.server import Server, guard
 from tests.cli.test_commands import ESCAPES, IN_A_TERMINAL, running
 from tests.support.browser import WAIT, chromium, console_messages, emulate
@@ -173,6 +174,38 @@ def test_page_shows_this_process_s_calls_and_admits_that_it_has_none(browser, mo
         wait_for_text(browser, "calls", "1 call found no suitable member")
         assert browser.execute_script("return document.documentElement.scrollWidth") <= 360
         assert console_messages(browser) == []
+
+
+HIDDEN_PARTS = """
+    const table = document.querySelector(".attempts"), frame = table.getBoundingClientRect();
+    const isHidden = (part) => {
+        const box = part.getBoundingClientRect();
+        const isOutside = box.left < frame.left || box.right > frame.left + table.clientWidth + 1;
+        const overflows = part.matches("th, td:not(.recent)") && part.scrollWidth > part.clientWidth + 1;
+        return !box.width || isOutside || overflows;
+    };
+    const parts = [...table.querySelectorAll("th, td, [data-outcome]")];
+    return parts.filter(isHidden).map((part) => part.textContent);
+"""
+
+
+@pytest.mark.long
+def test_every_count_and_outcome_is_visible_at_any_width(browser):
+    members = ["alpha", "worker-" + "x" * 60]
+    with a_coordinator("host-1") as one, serving(one) as url:
+        join(one, members)
+        counts, snapshot = one._handle.call_counts, one._handle.snapshot
+        for member in members:
+            for outcome in ["succeeded"] * MAX_RECENT + ["outage"] * 5:
+                counts.count_attempt("agents", member, outcome, snapshot)
+        # A busy service has such totals after some months.
+        counts._groups["agents"].attempts["alpha"].totals.update(dict.fromkeys(OUTCOMES, 1_234_567_890))
+        browser.get(url)
+        wait_for_text(browser, "calls", "·×××××", "1,234,567,890")
+        for width in (320, 360, 414, 600, 640, 768, 960, 961, 1024, 1100, 1200, 1920):
+            emulate(browser, width, 800)
+            assert browser.execute_script(HIDDEN_PARTS) == [], width
+            assert browser.execute_script("return document.documentElement.scrollWidth") <= width
 
 
 @pytest.mark.long
