@@ -1,0 +1,86 @@
+"""The cache of docs/messages.md, under partitions and pauses."""
+
+import itertools
+import time
+
+import pytest
+from hypothesis import example, given, settings
+
+from gossipgroups.testing import Heal, Partition, Pause, Resume, Schedule, Wait
+from gossipgroups.testing.strategies import PATIENT, schedules
+from tests.docs.test_pages import ROOT, blocks_of
+
+pytestmark = pytest.mark.usefixtures("untraced")
+
+CODE = blocks_of(ROOT / "docs" / "messages.md")[0].code
+HOSTS = ("alpha", "beta", "gamma")
+PARTITION = Schedule(HOSTS, (Partition({"alpha"}), Wait(6.0), Heal()))
+PAUSE = Schedule(HOSTS, (Pause("alpha"), Wait(6.0), Resume("alpha")))
+WRITE_INTERVAL = 1.0
+RELOAD_DELAY = 2.0
+"""Seconds until a cleared cache is full again. The page promises nothing for entries that load at once."""
+ALL_KEYS = {f"{host} {number}" for host in HOSTS for number in range(300)}
+"""Each key is written only once, so that no later eviction hides a missed one."""
+
+
+def replaced(code, old, new):
+    assert code.count(old) == 1, f"the page's example no longer has {old!r}"
+    return code.replace(old, new)
+
+
+def play(code, schedule):
+    """Run the example on each host, with its eviction in a loop. Fail if an evicted entry stays cached."""
+    code = replaced(code, '"gossip://", "cache-1"', f'"gossip://{",".join(HOSTS)}?bind=0.0.0.0:7946", host')
+    setup, eviction = replaced(code, '"evict", "user:17"', '"evict", key').split("    replies = ")
+    program = f"{setup}    work(host, cache, lambda key: {eviction.splitlines()[0].partition('#')[0]})"
+    caches, succeeded_at, written, evicted = {}, {}, set(), set()
+
+    def work(host, cache, evict):
+        caches[host] = cache
+        for number in itertools.count():
+            if len(cache) <= 1:
+                time.sleep(RELOAD_DELAY)
+                cache.update(dict.fromkeys(ALL_KEYS - written, "old"))
+            time.sleep(WRITE_INTERVAL)
+            key = f"{host} {number}"
+            written.add(key)
+            while evict(key).failed:
+                time.sleep(WRITE_INTERVAL)
+            evicted.add(key)
+            succeeded_at[host] = time.monotonic()
+
+    def caches_are_full(up):
+        return all(len(caches.get(host, ())) > 1 for host in up)
+
+    def nothing_is_stale(up):
+        for host in up:
+            assert not evicted & caches[host].keys(), f"{host} has stale entries"
+            assert time.monotonic() - succeeded_at[host] < RELOAD_DELAY + 3 * WRITE_INTERVAL, (
+                f"{host} makes no progress"
+            )
+
+    schedule.play(
+        lambda host: exec(program, {"host": host, "work": work}),  # noqa: S102 - the manual's code
+        backend="threads",
+        ready=caches_are_full,
+        after_calm=nothing_is_stale,
+        within=12,
+    )
+
+
+@settings(PATIENT, max_examples=2)
+@given(schedules(HOSTS, faults=[Partition, Pause], most=3))
+@example(PARTITION)
+@example(PAUSE)
+def test_no_cache_keeps_an_entry_whose_eviction_succeeded(schedule):
+    play(CODE, schedule)
+
+
+@pytest.mark.parametrize(
+    ("events", "schedule"),
+    [("()", PARTITION), ("MemberJoinedGroup", PAUSE)],
+    ids=["never", "only joins"],
+)
+def test_cache_is_stale_if_it_is_cleared_less_often(events, schedule):
+    with pytest.raises(AssertionError, match="stale entries"):
+        play(replaced(CODE, "(MemberJoinedGroup, DeclaredDead, EventsLost)", events), schedule)
