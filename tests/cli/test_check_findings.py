@@ -22,6 +22,7 @@ from gossipgroups.cli.check.cluster import (
 )
 from gossipgroups.cli.check.contacts import Contact, DeliveryError, ProbeSettings, Tcp, diagnose_contact
 from gossipgroups.cli.check.findings import Cause, Finding, Level
+from gossipgroups.cli.check.isolation import diagnose_isolation
 from gossipgroups.cli.check.machine import Machine, diagnose_machine
 from gossipgroups.cli.check.questions import Probe, ProbeCodec, ProbeKind, Reply
 from gossipgroups.cli.check.running import (
@@ -301,6 +302,55 @@ def running(*rows: dict[str, Any], **state: Any) -> NodeReport:
         nodes=[row(ME, address=str(HERE)), *rows],
         seconds=100.0,
     )
+
+
+def peers(*results: dict[str, Any]) -> list[Contact]:
+    """Return a contact for each result, on a host of its own."""
+    return [
+        Contact(address=Address(f"192.0.2.{number}", 7946), **result)
+        for number, result in enumerate(results, 2)
+    ]
+
+
+SILENT, EXITED = {"tcp": Tcp.REFUSED}, {"error": DeliveryError.CLOSED}
+DEAD = row(OTHER, status="dead", live=False)
+CUT_OFF, EITHER = "so it is cut off, unless they have all failed", "either host may be at fault"
+
+
+@pytest.mark.parametrize(
+    ("contacts", "node", "expected"),
+    [
+        (peers(SILENT, SILENT), running(DEAD), CUT_OFF),
+        (peers(SILENT, SILENT), None, CUT_OFF),
+        (peers(SILENT, SILENT), running(row(OTHER, status="suspect")), CUT_OFF),
+        (peers(SILENT, SILENT), running(row(OTHER, address=f"{HERE.host}:7947")), CUT_OFF),
+        (peers(SILENT, {"tcp": Tcp.SILENT}, EXITED), running(DEAD), CUT_OFF),
+        (peers(*2 * [{"error": DeliveryError.FORBIDDEN_HERE}]), running(DEAD), CUT_OFF),
+        (peers(*2 * [{"error": DeliveryError.NO_ROUTE}]), running(DEAD), CUT_OFF),
+        (peers(SILENT), running(DEAD), EITHER),
+        ([*peers(SILENT), Contact(address=SEED._replace(port=7947))], running(DEAD), EITHER),
+        (peers(SILENT), None, None),
+        (peers(EXITED, EXITED), running(DEAD), None),
+        (peers(SILENT, SILENT), running(row(OTHER)), None),
+        (peers(SILENT, SILENT, {"replies": reply()}), running(DEAD), None),
+        (peers(SILENT, SILENT, {"replies": reply(ProbeKind.NO_KEYS)}), None, None),
+        (peers(SILENT, SILENT, {"unknown_key": TWO.id}), None, None),
+        ([], running(row(OTHER, status="left", live=False)), None),
+    ],
+)
+def test_this_host_is_suspected_only_if_no_other_host_replies(contacts, node, expected):
+    found = list(diagnose_isolation(contacts, node))
+    assert [expected in finding.text for finding in found] == ([] if expected is None else [True])
+    if found:
+        assert causes(found) == [Cause.ISOLATED]
+        others = [finding for contact in contacts for finding in diagnose_lost("m", contact, SETTINGS)]
+        assert causes(others), "the exit status must be 1 without it too"
+
+
+def test_isolation_that_is_too_old_for_probes_is_a_note():
+    node = running(DEAD | {"status_seconds": 40_000.0})
+    assert not node.lost()
+    assert causes(diagnose_isolation([], node), Level.NOTE) == [Cause.ISOLATED]
 
 
 def dropped(reason: str, count: int = 1, seconds: float = 1.0) -> dict[str, Any]:

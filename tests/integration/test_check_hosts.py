@@ -279,6 +279,31 @@ def test_firewall_between_running_node_and_seed_is_detected(lab: Lab) -> None:
     assert "a firewall drops UDP" in check(other)["hangs"]
 
 
+@pytest.mark.parametrize(
+    "dropped", defer(["inbound", "outbound", "inbound outbound"], to="extended", keep=["inbound"])
+)
+def test_host_that_is_cut_off_is_named_first_although_its_own_nodes_reply(lab, dropped):
+    hosts = lab.hosts(3, "10.5.0.{}/24")
+    here, quick = hosts[2], ("--set", "busy_timeout=3")
+    start(lab, hosts[0], *BIND, "--alone", *quick)
+    start(lab, hosts[1], *BIND, *SEED, *quick)
+    start(lab, here, "--bind", "0.0.0.0:7947", *SEED, *quick)
+    node = start(lab, here, *BIND, "--seeds", "10.5.0.1,10.5.0.3:7947", *quick)
+    rules = {"inbound": ("input", "iifname"), "outbound": ("output", "oifname")}
+    for hook, interface in map(rules.get, dropped.split()):
+        here.nft(
+            f"add table inet t\nadd chain inet t {hook} {{ type filter hook {hook} priority 0; }}\n"
+            f"add rule inet t {hook} {interface} eth0 meta l4proto udp drop"
+        )
+    wait_until(lambda: sum(line["event"] == "NodeFailed" for line in node.records()) >= 2)
+    (cause, text), *others = check(here, *BIND).items()
+    assert cause == "isolated"
+    assert text.startswith("this host gets no reply from the nodes on 2 other hosts")
+    assert others, "scripts may rely on the findings about each peer"
+    if dropped == "inbound outbound":
+        assert "isolated" not in check(hosts[1])
+
+
 @pytest.mark.extended
 def test_partition_between_seeds_is_detected(lab: Lab) -> None:
     one, two, other = lab.hosts(3, "10.5.0.{}/24")

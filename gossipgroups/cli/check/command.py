@@ -25,6 +25,7 @@ from gossipgroups.cli.check.cluster import (
 )
 from gossipgroups.cli.check.contacts import Contact, DeliveryError, ProbeSettings, diagnose_contact
 from gossipgroups.cli.check.findings import Finding, Level
+from gossipgroups.cli.check.isolation import diagnose_isolation
 from gossipgroups.cli.check.machine import diagnose_machine
 from gossipgroups.cli.check.ports import diagnose_ports, find_published_ports
 from gossipgroups.cli.check.probing import contact_all, try_listeners, try_ports
@@ -161,7 +162,8 @@ async def diagnose(
     findings += _diagnose_peers(survey)
     local_states = [candidate.state for candidate in candidates]
     findings += await _diagnose_cluster(survey, local_states, tests_ports=tests_ports)
-    return findings
+    # Isolation comes first, because it would explain the others, even a seed that does not resolve.
+    return [*diagnose_isolation(_contacts_on_other_hosts(survey), node), *findings]
 
 
 async def _read_candidates(
@@ -397,6 +399,16 @@ def _can_communicate(key_ids: tuple[str, ...], other_ids: tuple[str, ...]) -> bo
     """Return whether each side has the other's primary key, or neither has any key."""
     primary_ids = {*key_ids[:1], *other_ids[:1]}
     return primary_ids <= set(key_ids) & set(other_ids)
+
+
+def _contacts_on_other_hosts(survey: _Survey) -> list[Contact]:
+    """Omit the nodes on this host, such as a server's other workers, which reply even if it is cut off."""
+
+    def is_here(host: str) -> bool:
+        is_advertised = survey.advertised is not None and host == survey.advertised.host
+        return is_advertised or is_loopback(host) or has_address(host)
+
+    return [contact for address, contact in survey.contacts.items() if not is_here(address.host)]
 
 
 def _diagnose_peers(survey: _Survey) -> Iterator[Finding]:

@@ -29,6 +29,7 @@ class Cause(StrEnum):
     HANGS = "hangs"
     HOST = "host"
     ICMP = "icmp"
+    ISOLATED = "isolated"
     KEYS = "keys"
     LIMIT = "limit"
     LOSS = "loss"

@@ -79,6 +79,11 @@ class NodeReport:
         ages = [row.get("heard_seconds") for row in self.nodes if row["address"] == address and row["live"]]
         return any(age is not None and age < seconds for age in ages)
 
+    def statuses_on_other_hosts(self) -> list[str]:
+        """Return the status of each known node whose host is not this node's."""
+        own_host = read_address(self.address).host
+        return [row["status"] for row in self.nodes if read_address(row["address"]).host != own_host]
+
     def lost(self) -> dict[Address, str]:
         """Return labels for recently failed and busy nodes, keyed by address."""
         live = {row["address"] for row in self.nodes if row["live"]}
