@@ -1,7 +1,8 @@
 """Logs membership events, stalls, late changes, exceeded limits and, at DEBUG level, why nodes are suspect.
 
-Warnings are reserved for problems that need an operator. Partitions and pauses are normal and heal by
-themselves. The protocol records the reasons for status changes only while DEBUG logging is enabled.
+Warnings are reserved for problems that need an operator. Most partitions and pauses heal by themselves;
+`isolation_log.py` has the exception. The protocol records the reasons for status changes only while DEBUG
+logging is enabled.
 """
 
 from __future__ import annotations
@@ -67,7 +68,7 @@ class StallLog:
         self._deaths = stats.deaths
 
 
-def _is_reminder_due(count: int, logged: int, seconds: float) -> bool:
+def is_reminder_due(count: int, logged: int, seconds: float) -> bool:
     """Return whether a count has reached a power of ten since it was logged, or has grown after a day."""
     return count > logged and (count >= 10 ** len(str(logged)) or seconds >= REMINDER_INTERVAL)
 
@@ -83,7 +84,7 @@ class LateLog:
 
     def report(self, times: ConvergenceTimes, now: float) -> None:
         """Log the number of late changes if a reminder is due."""
-        if _is_reminder_due(times.late, self._logged, now - self._logged_at):
+        if is_reminder_due(times.late, self._logged, now - self._logged_at):
             self._logged, self._logged_at = times.late, now
             logger.warning(
                 "coordinator %(coordinator)r has reported %(count)d change(s) before they converged, "
@@ -112,7 +113,7 @@ class LimitLog:
         """Log each limit for which a reminder is due."""
         for limit, count in replica.over_limit.items():
             logged, logged_at = self._logged.get(limit, (0, -inf))
-            if _is_reminder_due(count, logged, now - logged_at):
+            if is_reminder_due(count, logged, now - logged_at):
                 self._logged[limit] = count, now
                 logger.warning(
                     "coordinator %(coordinator)r reached the limit on %(limit)s: %(count)d record(s) "
