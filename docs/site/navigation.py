@@ -8,7 +8,8 @@ SECTIONS = {
     "Start": "docs/install docs/tutorial docs/calling docs/concepts docs/examples docs/comparison",
     "Build": "docs/groups docs/jobs docs/messages docs/servers docs/tooz examples/chat/README",
     "Test": "docs/testing-pytest docs/testing docs/testing-threads docs/simulation",
-    "Operate": "docs/deployment docs/kubernetes docs/configuration docs/security docs/troubleshooting",
+    "Operate": "docs/deployment docs/kubernetes docs/monitoring docs/networks docs/configuration "
+    "docs/security docs/troubleshooting",
     "Reference": "docs/api docs/api-calling docs/api-testing docs/cli docs/logs docs/process "
     "docs/simulated-network CHANGELOG",
     "Evidence": "docs/performance docs/results",

@@ -17,7 +17,7 @@ PAGE = Path(__file__).parents[2] / "docs" / "configuration.md"
 PRESETS = ("lan", "local", "wan")
 LINKS = {
     "busy_timeout": "#busy-processes",
-    "connections": "deployment.md#tcp",
+    "connections": "networks.md#tcp",
     "drain_timeout": "api.md#stop",
     "local_socket": "security.md#the-local-socket",
     "return_timeout": "api-calling.md#short-outages",

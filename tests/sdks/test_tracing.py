@@ -65,7 +65,7 @@ print(json.dumps([(span.attributes.get("gossipgroups.member_id"), span.status.is
 @pytest.mark.parametrize("package", ["httpx", "httpx2"])
 def test_span_of_each_attempt_names_its_member(sdks, own_runtime_directory, package):
     (lines,) = [
-        block.code for block in blocks_of(ROOT / "docs/deployment.md") if "opentelemetry" in block.code
+        block.code for block in blocks_of(ROOT / "docs/monitoring.md") if "opentelemetry" in block.code
     ]
     if package == "httpx":
         lines = lines.replace("HTTPX2ClientInstrumentor", "HTTPXClientInstrumentor")
