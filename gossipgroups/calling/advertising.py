@@ -36,10 +36,19 @@ async def advertised(
     capabilities: Any,
     member_id: Name | None = None,
 ) -> AsyncIterator[None]:
-    """Be a member during the block. Enter it once the server listens, and stop the server after it.
+    """Make any server a member during an `async with` block, in asyncio or trio.
 
-    The exit waits until the leave has converged, and one second more, even if the block was cancelled. Raises
-    `MemberAlreadyJoined` if a running process holds the id.
+    Enter the block once the server listens, and stop the server after it. The exit waits until the leave has
+    converged, and one second more, even if the block was cancelled. `Clients` has an example.
+
+    Args:
+        coordinator: The coordinator of this process. If it is still starting, the entry waits for it.
+        group: The group to join, which is created if necessary.
+        capabilities: What the member publishes. Callers need a `"port"`.
+        member_id: The id of a hosted member, by default the coordinator's own.
+
+    Raises:
+        MemberAlreadyJoined: A running process holds the id.
     """
     check_coordinator(coordinator)
     while coordinator.phase == "starting":  # with `on_ready`, until a seed answers

@@ -17,7 +17,8 @@ from gossipgroups.errors import CoordinatorClosed
 from gossipgroups.reactor.futures import Future
 
 FIRST_CONNECT_TIMEOUT = 2.0
-"""Seconds for a connection, before another member is tried. It doubles with each timeout, for slow links."""
+"""Seconds for a connection, before another member is tried. It doubles with each timeout, for slow links,
+up to the request's own connect timeout. Later requests to the member that timed out get the longer limit."""
 DEFAULT_PATIENCE = 30.0
 """Seconds in which to find a member and connect to it, for a request without a connect timeout."""
 ATTEMPTS = 3

@@ -6,6 +6,19 @@ any member, so a failure counts only as far as the other members do better.
 The measure is a cumulative sum (Page's CUSUM) of the evidence that a member fails half of the calls that the
 others would answer. Its unit is the *strike*: one failure, where the others almost never fail. Sans-I/O;
 times are in seconds.
+
+The constants below have these effects:
+
+- One strike pauses a member for 1 s, two for 4 s, and three for 16 s. A stream succeeds with its first data.
+- A pause of n seconds also lasts until n calls have gone elsewhere, but for at most 10 n seconds. Otherwise
+  it would be useless where calls come once a minute.
+- A single timeout causes no pause if its member has answered other calls in the meantime.
+- Cancellations move keys only after calls with five different keys, during each of which only other members
+  answered. A user who presses "stop" must not lose a conversation.
+- If all members fail, or the only one does, nobody is avoided. Each is reported after three failures in a
+  row, or later if the group often fails anyway.
+- A member is reported once for each fault, and at most once a minute. The fault is over when successes have
+  taken its strikes away, which needs up to 17 of them.
 """
 
 from __future__ import annotations
@@ -39,7 +52,8 @@ MAX_STRETCH = 10
 TOGETHER = 0.25
 """Open calls that fail within this time count once, because one event, such as a reset, fails them all."""
 CONCURRENT = 5.0
-"""Another member's failure shows a shared fault for this long, or until this member has failed twice."""
+"""Another member's failure shows a shared fault for this long, or until this member has failed twice.
+If older failures counted, a key could stay on the only member that is still broken."""
 WARNING_INTERVAL = 60.0
 MAX_REASON = 300
 """Characters of an exception's message that are shown."""
@@ -210,7 +224,8 @@ class Health:
         self.outages.add_success()
         self.answered_at = attempt.answered_at = now
         self.cancelled_keys.clear()
-        # A member that is too slow for its keys still answers some of its backlog, just in time.
+        # A member that is too slow for its keys still answers some of its backlog, just in time. Those
+        # answers take strikes away, but do not show that it has recovered.
         is_from_backlog = self.failed_call_started < attempt.started < self.failed_at
         if not (self.is_down and is_from_backlog):
             self.pause = 0.0
@@ -225,7 +240,8 @@ class Health:
         """Note that a call has ended without a failure.
 
         A member that is merely full refuses new calls like one that is down. But it goes on serving its
-        streams, and has room again when they end.
+        streams, and has room again when they end. A stream that has outlasted a failure therefore counts as a
+        second success, against the outages alone, so that the member gets its keys back sooner.
         """
         has_outlasted_a_failure = attempt.answered_at < self.failed_at
         if has_outlasted_a_failure:
