@@ -20,7 +20,7 @@ LINKS = {
     "connections": "networks.md#tcp",
     "drain_timeout": "api.md#stop",
     "local_socket": "security.md#the-local-socket",
-    "return_timeout": "api-calling.md#short-outages",
+    "return_timeout": "calling.md#short-outages",
 }
 """The sections that explain a field further."""
 
