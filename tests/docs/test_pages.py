@@ -48,12 +48,12 @@ def blocks_of(document: Path) -> list[Block]:
     blocks: list[Block] = []
     fence: str | None = None
     code: list[str] = []
-    start, language, skipped, previous = 0, "", None, ""
+    start, indent, language, skipped, previous = 0, "", "", None, ""
     for number, line in enumerate(document.read_text(encoding="utf-8").splitlines(), 1):
         if fence is None:
-            opening = re.match(r" {0,3}(?P<fence>```+)(?P<language>[\w-]*) *$", line)
+            opening = re.match(r"(?P<indent> {0,4})(?P<fence>```+)(?P<language>[\w-]*) *$", line)
             if opening:
-                fence, language = opening["fence"], opening["language"]
+                indent, fence, language = opening["indent"], opening["fence"], opening["language"]
                 marker = _NOT_RUN.fullmatch(previous.strip())
                 skipped = marker["reason"] if marker else None
                 start, code = number, []
@@ -63,7 +63,7 @@ def blocks_of(document: Path) -> list[Block]:
             blocks.append(Block(document, start, language, "\n".join(code), skipped))
             fence, previous = None, ""
         else:
-            code.append(line)
+            code.append(line.removeprefix(indent))  # a block in a list is indented
     assert fence is None, f"{document.name}:{start}: unterminated code block"
     return blocks
 
