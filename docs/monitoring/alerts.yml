@@ -1,6 +1,6 @@
 # Prometheus alert rules. Each job is treated as one cluster, and must be scraped at least once a minute.
 # A node is an instance, or one worker of an instance if its series have that label, as with make_app's all_workers.
-# See docs/troubleshooting.md for how to diagnose each alert.
+# See docs/troubleshooting.md#alerts for how to diagnose each alert.
 # An alert fires up to two scrape intervals and one evaluation interval later than its rule states.
 groups:
   - name: gossipgroups
@@ -14,7 +14,7 @@ groups:
       - record: instance:gossipgroups_live_nodes:sum
         expr: sum by (job, instance, worker) (gossipgroups_nodes{status=~"alive|suspect"})
 
-      # A job that has returned is not idle. A job whose callers have all gone is unknown: see docs/deployment.md.
+      # A job that has returned is not idle. A job whose callers have all gone is unknown: see docs/monitoring.md.
       - record: instance:gossipgroups_idle_shards:sum
         expr: sum by (job, instance, worker) (gossipgroups_shards{state=~"unowned|waiting|stopping|busy"})
 

@@ -1,20 +1,28 @@
-"""The deployment guide's checklist and systemd unit, and the manual's Kubernetes manifests."""
+"""The checklist, the systemd unit, the exporter of metrics and the Kubernetes manifests of the manual."""
 
 import re
+import runpy
 import shutil
 import subprocess
+import sys
 from pathlib import Path
+from urllib.request import ProxyHandler, build_opener
 
 import pytest
 
 from gossipgroups import Config, get_coordinator
 from gossipgroups.discovery.url import parse_url
 from gossipgroups.testing import Heal, Partition, Schedule, Wait
+from tests.docs.test_commands import run, sample
+from tests.docs.test_pages import commands_of
+from tests.support.process import spawned
+from tests.support.waiting import LIMIT, free_port
 
 ROOT = Path(__file__).parents[2]
 EXAMPLES = ROOT / "examples/kubernetes"
 MANIFESTS = {path.name: path.read_text("utf-8") for path in sorted(EXAMPLES.glob("*.yaml"))}
-SYSTEMD = (ROOT / "docs/deployment.md").read_text("utf-8").split("\n## systemd\n")[1].split("\n## ")[0]
+DEPLOYMENT = (ROOT / "docs/deployment.md").read_text("utf-8")
+SYSTEMD = DEPLOYMENT.split("\n## systemd\n")[1].split("\n## ")[0]
 
 
 def client_url(text):
@@ -30,7 +38,7 @@ def client_url(text):
     ],
 )
 def test_checklist_url_survives_an_outage_that_evicts_by_default(without, outage, evicts):
-    url = re.search(r"gossip://\S+", (ROOT / "docs/deployment.md").read_text("utf-8"))[0]
+    url = re.search(r"gossip://[^`]+", DEPLOYMENT)[0]
     url = re.sub(r"keys=[^&]+", "bind=0.0.0.0:7946", url)
     for option in without:
         url = re.sub(rf"&{option}=\w+", "", url)
@@ -44,6 +52,65 @@ def test_checklist_url_survives_an_outage_that_evicts_by_default(without, outage
 
     Schedule(hosts, (Partition({"a"}), Wait(outage), Heal())).play(program, backend="asyncio", within=5)
     assert ("failed" in reasons) == evicts
+
+
+def test_checklist_gives_the_url_the_program_and_the_seed_the_same_settings():
+    url = client_url(DEPLOYMENT)
+    variables = dict(re.findall(r"GOSSIPGROUPS_(\w+)=(\S+)", sample("deployment.md", "export").code))
+    assert client_url("gossip://{SEEDS}/{CLUSTER}".format(**variables)).seeds == url.seeds
+    assert (variables["CLUSTER"], variables["KEYS"]) == (url.cluster, url.keys)
+
+    places = (
+        re.search(r"gossip://[^`]+", DEPLOYMENT)[0],
+        sample("deployment.md", "Config.lan()").code,
+        sample("deployment.md", "--set").code,
+    )
+    in_url, in_program, in_seed = (re.findall(r"(\w+)=(\d+)", place) for place in places)
+    assert in_url == in_program == in_seed != []
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("own_runtime_directory")
+def test_checklist_commands_form_an_encrypted_cluster(tmp_path, monkeypatch):
+    seed_address = f"127.0.0.1:{free_port()}"
+    local = {
+        "/etc/shop/gossip.keys": str(tmp_path / "gossip.keys"),
+        "seed-1,seed-2": seed_address,
+        "0.0.0.0:7946": seed_address,
+    }
+
+    def commands(text):
+        return [
+            [local.get(word, word) for word in words] for words in commands_of(sample("deployment.md", text))
+        ]
+
+    [keygen], [export], [seed] = commands("keygen"), commands("export"), commands("--set")
+    check, list_keys = commands("keys list")
+    key_id = run(keygen, tmp_path).strip()
+    for name, value in (assignment.split("=") for assignment in export[1:]):
+        monkeypatch.setenv(name, local.get(value, value))
+
+    with spawned(sys.executable, "-m", "gossipgroups.cli", *seed[1:], stdout=subprocess.PIPE) as process:
+        assert seed_address.encode() in process.stdout.readline()
+        program = tmp_path / "program.py"
+        program.write_text(sample("deployment.md", "Config.lan()").code, "utf-8")
+        with runpy.run_path(str(program))["coordinator"]:
+            run(check, tmp_path)  # fails if it finds anything wrong
+            assert re.findall(r"(\w+) +(\d of \d) +\d of \d", run(list_keys, tmp_path)) == [
+                (key_id, "2 of 2")
+            ]
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("own_runtime_directory")
+def test_program_without_a_web_server_exports_its_metrics():
+    port = free_port()
+    code = sample("monitoring.md", "start_http_server").code.replace("9464", f"{port}, '127.0.0.1'")
+    code = code.replace("...", "print('serving', flush=True); input()")
+    with spawned(sys.executable, "-c", code, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        assert process.stdout.readline().strip() == b"serving"
+        with build_opener(ProxyHandler({})).open(f"http://127.0.0.1:{port}/metrics", timeout=LIMIT) as reply:
+            assert b'gossipgroups_nodes{status="alive"} 1.0' in reply.read()
 
 
 @pytest.mark.parametrize("text", [SYSTEMD, MANIFESTS["dedicated-seeds.yaml"]], ids=["systemd", "Kubernetes"])
