@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import json
 import logging
 import os
@@ -317,6 +318,23 @@ async def test_listing_failure_logs_one_warning(
     monkeypatch.undo()
     assert len(caplog.records) == 1
     assert "cannot read" in caplog.text
+
+
+@pytest.mark.parametrize(("module", "function"), [(os, "mkdir"), (tempfile, "mkstemp"), (os, "scandir")])
+@pytest.mark.parametrize(
+    ("code", "advice"),
+    [(errno.EMFILE, "ulimit -n"), (errno.ENOSPC, "free space"), (errno.EACCES, "the directory")],
+)
+async def test_advice_fits_the_error(home, monkeypatch, caplog, module, function, code, advice):
+    def fail(*arguments, **options):
+        raise OSError(code, os.strerror(code))
+
+    with monkeypatch.context() as patch:
+        patch.setattr(module, function, fail)
+        await exercise(LocalDirectory("default"))
+    (warning,) = caplog.messages
+    assert advice in warning
+    assert ("the directory" in warning) == (code == errno.EACCES)
 
 
 GOOD = json.loads(entry().encode())
