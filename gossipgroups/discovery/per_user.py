@@ -28,6 +28,11 @@ def per_user_directory() -> Path:
     runtime = os.environ.get("XDG_RUNTIME_DIR", "")
     if runtime and not find_runtime_fault():
         return Path(runtime, "gossipgroups")
+    return fallback_directory()
+
+
+def fallback_directory() -> Path:
+    """Return the per-user directory of processes without a usable `XDG_RUNTIME_DIR`. Raises `OSError`."""
     # Windows has no UIDs, but its temporary directory is already per-user.
     own = f"gossipgroups-{os.geteuid()}" if hasattr(os, "geteuid") else "gossipgroups"
     return Path(tempfile.gettempdir(), own)
@@ -60,12 +65,16 @@ def make_directory() -> Path:
 
 
 def trusted_directory() -> Path:
-    """Return the per-user directory after verifying that no other user can create files in it.
+    """Return the per-user directory, once it has passed `require_private`."""
+    return require_private(per_user_directory())
+
+
+def require_private(path: Path) -> Path:
+    """Return a directory after verifying that no other user can create files in it.
 
     Every reader and writer must go through this check, because the path is predictable and another user may
     have created it first. Raises `FileNotFoundError` if it is missing, and `PermissionError` if it is unsafe.
     """
-    path = per_user_directory()
     fault = _fault(os.lstat(path))
     if fault is not None:
         raise OSError(EPERM, fault, str(path))

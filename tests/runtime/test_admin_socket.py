@@ -565,8 +565,48 @@ async def test_socket_follows_the_directory_through_a_logout_and_a_login(frequen
         session.rename(session.with_name("gone"))
         fallback = (await only_node()).path
         session.mkdir(mode=0o700)
+        await eventually(lambda: not fallback.exists(), "the socket's move")
         assert (await only_node()).path.is_relative_to(session)
-        assert not fallback.exists()
+
+
+@pytest.fixture
+def logged_out(monkeypatch, home):
+    """Return a runtime directory that does not exist yet."""
+    monkeypatch.setenv("XDG_RUNTIME_DIR", str(home.parent / "s"))
+    monkeypatch.setattr(tempfile, "tempdir", str(home.parent))
+    return home.parent / "s"
+
+
+async def test_node_is_found_at_once_after_a_login(logged_out):
+    async with open_coordinator("one", seeds=()):
+        displaced = (await only_node()).path
+        logged_out.mkdir(mode=0o700)
+        found, _ = await trio.to_thread.run_sync(find_nodes)
+        assert [(local_node.name, local_node.path) for local_node in found] == [("one", displaced)]
+
+
+@pytest.mark.parametrize("fault", ["writable by others", "symbolic link"])
+def test_displaced_socket_in_an_unsafe_directory_is_ignored(logged_out, fault):
+    with closing(LocalSocket()) as opened:
+        opened.open()
+        logged_out.mkdir(mode=0o700)
+        (path,) = list_sockets()
+        if fault == "writable by others":
+            path.parent.chmod(0o770)
+        else:
+            path.parent.symlink_to(path.parent.rename(path.parent.with_name("target")))
+        assert not list_sockets()
+
+
+@pytest.mark.parametrize("runtime", ["", "/nonexistent"])
+def test_runtime_directory_keeps_other_environments_apart(logged_out, monkeypatch, runtime):
+    logged_out.mkdir(mode=0o700)
+    with closing(LocalSocket()) as opened:
+        with monkeypatch.context() as patch:
+            patch.setenv("XDG_RUNTIME_DIR", runtime)
+            opened.open()
+            assert list_sockets()
+        assert not list_sockets()
 
 
 async def test_socket_is_touched_and_kept_while_the_application_uses_all_worker_threads(frequent_checks):

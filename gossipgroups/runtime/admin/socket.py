@@ -3,6 +3,11 @@
 Each process has one socket, `<process id>-<random>.sock`. Other users cannot connect, because its mode is set
 to 0600 before it listens and only its owner can write to the directory.
 
+While `XDG_RUNTIME_DIR` is unusable, as after a logout, the socket is *displaced* to the temporary directory.
+A command such as `ssh HOST gossipgroups nodes` runs before the socket can move back, so commands look there
+too. They take only the sockets that were displaced from their own `XDG_RUNTIME_DIR`, because users set that
+variable to keep clusters apart. The first half of `<random>` is then a checksum of the variable.
+
 These functions perform disk I/O, so call them from worker threads.
 """
 
@@ -14,6 +19,7 @@ import re
 import secrets
 import socket
 import stat
+from binascii import crc_hqx
 from collections.abc import Iterator
 from contextlib import contextmanager
 from errno import ECONNREFUSED, ENAMETOOLONG, ENOTSUP, EPROTOTYPE
@@ -23,9 +29,11 @@ from pathlib import Path
 from gossipgroups.discovery.per_user import (
     MAX_LISTED,
     UNFINISHED,
+    fallback_directory,
     find_runtime_fault,
     is_gone,
     make_directory,
+    require_private,
     trusted_directory,
 )
 from gossipgroups.green_threads import native, native_socket
@@ -36,7 +44,7 @@ VERSION = 1
 MAX_PATH_BYTES = 103
 """Portable limit on a socket path, in bytes. Linux allows 107, and other systems 103."""
 BACKLOG = 16
-_NAME = re.compile(r"(?P<pid>[0-9]{1,10})-[0-9a-f]{8}\.sock")
+_NAME = re.compile(r"(?P<pid>[0-9]{1,10})-(?P<token>[0-9a-f]{8})\.sock")
 
 
 class LocalSocket:
@@ -63,7 +71,10 @@ class LocalSocket:
             self._awaits_runtime_directory = bool(find_runtime_fault())
             directory = make_directory()
             _clean(directory)
-            name = f"{os.getpid()}-{secrets.token_hex(4)}.sock"
+            token = secrets.token_hex(4)
+            if self._awaits_runtime_directory:
+                token = _mark_of_displaced() + secrets.token_hex(2)
+            name = f"{os.getpid()}-{token}.sock"
             self._path = directory / f"{UNFINISHED}{name}"
             listener = native_socket(socket.AF_UNIX, socket.SOCK_STREAM)
             close_in_child(listener)
@@ -116,14 +127,31 @@ class LocalSocket:
 
 def list_sockets() -> dict[Path, int]:
     """Return this user's admin sockets and their process IDs. Some may be stale."""
-    found = {}
+    found: dict[Path, int] = {}
     if hasattr(socket, "AF_UNIX"):
         # Our own nodes never listen in a directory that is missing or unsafe.
-        with contextlib.suppress(OSError), os.scandir(trusted_directory()) as files:
-            for file in islice(files, MAX_LISTED):
-                if (name := _NAME.fullmatch(file.name)) is not None:
-                    found[Path(file.path)] = int(name["pid"])
+        with contextlib.suppress(OSError):
+            found |= _sockets_in(trusted_directory())
+        with contextlib.suppress(OSError):
+            found |= _sockets_in(require_private(fallback_directory()), _mark_of_displaced())
     return found
+
+
+def _sockets_in(directory: Path, mark: str = "") -> dict[Path, int]:
+    """Return the sockets whose token begins with `mark`, and their process IDs."""
+    found = {}
+    with contextlib.suppress(OSError), os.scandir(directory) as files:
+        for file in islice(files, MAX_LISTED):
+            name = _NAME.fullmatch(file.name)
+            if name is not None and name["token"].startswith(mark):
+                found[Path(file.path)] = int(name["pid"])
+    return found
+
+
+def _mark_of_displaced() -> str:
+    """Return the four digits that mark the sockets which belong in this process's `XDG_RUNTIME_DIR`."""
+    runtime = Path(os.environ.get("XDG_RUNTIME_DIR", ""))
+    return f"{crc_hqx(os.fsencode(runtime), 0):04x}"
 
 
 @contextmanager
@@ -151,9 +179,9 @@ def has_listener(path: Path) -> bool:
 
 def _clean(directory: Path) -> None:
     """Remove sockets left behind by dead processes."""
-    for path, pid in list_sockets().items():
+    for path, pid in _sockets_in(directory).items():
         # A process in another PID namespace or jail appears dead, but its socket is still open.
-        if path.parent == directory and is_gone(pid) and _is_stale(path):
+        if is_gone(pid) and _is_stale(path):
             with contextlib.suppress(OSError):
                 path.unlink()
 
