@@ -300,6 +300,44 @@ async def test_clients_wait_for_a_connection_that_a_shortage_prevents(world, exh
     await world.call(program, backend)
 
 
+@pytest.mark.parametrize("seconds", [7, 9])
+@simulated
+async def test_key_is_served_soon_after_a_long_shortage(world, exhausted, seconds):
+    errors = {OWNER: EMFILE}
+
+    async def program(coordinator):
+        await join_both(coordinator)
+        async with Clients(coordinator, GROUP, connect_unless(errors), (), find_timeout=0.3) as clients:
+            await anyio.sleep(seconds)
+            errors.clear()
+            assert await clients.call(name_of, key="key") == OWNER
+
+    await world.call(program)
+
+
+@simulated
+async def test_connection_that_hangs_after_a_shortage_is_not_explained_by_it(world, exhausted):
+    errors = {OWNER: EMFILE}
+
+    @asynccontextmanager
+    async def connect(host, port):
+        async with connect_unless(errors)(host, port):
+            await anyio.sleep_forever()
+            yield
+
+    async def program(coordinator):
+        await join_both(coordinator)
+        async with Clients(coordinator, GROUP, connect, (), find_timeout=2) as clients:
+            with pytest.raises(LookupError, match=NAMED):
+                await clients.call(name_of, key="key")
+            errors.clear()
+            with pytest.raises(LookupError) as raised:
+                await clients.call(name_of, key="key")
+            assert "file descriptors" not in str(raised.value)
+
+    await world.call(program)
+
+
 @simulated
 async def test_shortage_does_not_return_keys_to_a_member_that_refuses_connections(world, exhausted):
     errors = {OWNER: ECONNREFUSED}
