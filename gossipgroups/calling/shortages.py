@@ -6,7 +6,7 @@ No member is to blame for such a failure, although it looks like any other failu
 from __future__ import annotations
 
 import os
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from errno import EADDRNOTAVAIL, EMFILE, ENFILE, ENOBUFS, ENOMEM
 from math import inf
 from threading import RLock
@@ -63,6 +63,7 @@ def _follow_causes(error: BaseException, seen: set[int], *, is_translated: bool)
     """Follow a chain to the system's error. `is_translated` says whether another exception has wrapped it."""
     seen = set(seen)  # a chain of causes may be a cycle, and an exception may be unhashable
     cause: BaseException | None = error
+    quoted: OSError | None = None
     while cause is not None and id(cause) not in seen:
         seen.add(id(cause))
         if isinstance(cause, BaseExceptionGroup):  # trio wraps even a single attempt to connect
@@ -74,9 +75,20 @@ def _follow_causes(error: BaseException, seen: set[int], *, is_translated: bool)
             return _identify(cause, is_translated=is_translated or isinstance(cause.__cause__, OSError))
         if isinstance(cause, TimeoutError):
             return None  # this is the root cause, so its context is only an earlier failure
+        quoted = quoted or _quoted_error(cause)
         # Even a suppressed context counts, because httpcore's pool re-raises its errors `from None`.
         cause = cause.__context__ if cause.__cause__ is None else cause.__cause__
         is_translated = True
+    return None if quoted is None else _identify(quoted, is_translated=False)
+
+
+def _quoted_error(error: BaseException) -> OSError | None:
+    """Return the lack of descriptors that a message quotes. A native library such as gRPC gives only text."""
+    with suppress(Exception):  # the application's `__str__` must not replace its error
+        message = str(error).lower()
+        for code in ENFILE, EMFILE:  # the first text contains the second
+            if os.strerror(code).lower() in message:
+                return OSError(code, os.strerror(code))
     return None
 
 
@@ -84,7 +96,7 @@ def _identify(error: OSError, *, is_translated: bool) -> Shortage | None:
     """Return the caller's shortage that a system's error shows, if any.
 
     A client library translates the errors of its own sockets, whereas an RPC library re-raises the member's
-    as they are. Without a check, a member that leaks descriptors would never be avoided.
+    as they are, or quotes them. Without a check, a member that leaks descriptors would never be avoided.
     """
     if not isinstance(error.errno, int) or error.errno not in _PROBLEMS_AND_ADVICE:
         return None

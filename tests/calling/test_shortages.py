@@ -25,6 +25,14 @@ OTHER = "b" if OWNER == "a" else "a"
 in_both = pytest.mark.parametrize("backend", ["asyncio", "trio"])
 
 
+class Unavailable(Exception):
+    """An outage as gRPC reports it, with a text and no cause."""
+
+    def __init__(self, text, status=None):
+        super().__init__(text)
+        self.response = None if status is None else httpx2.Response(status)
+
+
 def os_error(code=EMFILE):
     return OSError(code, os.strerror(code))
 
@@ -104,6 +112,21 @@ def test_untranslated_error_is_a_shortage_only_while_the_process_lacks_descripto
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, limits)
     assert "file descriptors" in shortage.reason
+
+
+@pytest.mark.parametrize(("code", "subject"), [(EMFILE, "this process"), (ENFILE, "this host")])
+def test_quoted_error_is_a_shortage_only_while_the_process_lacks_descriptors(code, subject, request):
+    error = chained(RuntimeError(), cause=Unavailable(f"socket: {os.strerror(code)}"))
+    assert find_shortage(error, None) is None
+    request.getfixturevalue("exhausted")
+    assert find_shortage(error, None).reason.startswith(subject)
+
+
+def test_error_that_cannot_be_printed_is_no_shortage(exhausted):
+    class Unprintable(Exception):
+        __str__ = fail
+
+    assert find_shortage(Unprintable(), None) is None
 
 
 def test_translation_into_another_os_error_needs_no_check():
@@ -264,6 +287,33 @@ async def test_member_whose_own_shortage_is_reraised_in_the_caller_is_avoided(wo
 
     await world.call(program)
     assert not any("caller's side" in warning for warning in warnings_in(caplog))
+
+
+@pytest.mark.parametrize(
+    ("text", "status", "served_by"),
+    [
+        (f"failed to connect to all addresses; socket: {os.strerror(EMFILE)}", None, OWNER),
+        ("failed to connect to all addresses; Connection refused", None, OTHER),
+        (os.strerror(EMFILE), 503, OTHER),
+    ],
+)
+@simulated
+async def test_short_caller_tells_its_own_outages_from_a_members(world, exhausted, text, status, served_by):
+    errors = [Unavailable(text, status) for _ in range(4)]
+
+    async def request(member):
+        if member.name == OWNER and errors:
+            raise errors.pop()
+        return member.name
+
+    async def program(coordinator):
+        await join_both(coordinator)
+        async with Clients(coordinator, GROUP, lambda host, port: nullcontext(), Unavailable) as clients:
+            assert await clients.call(request, key="key", attempts=5) == served_by
+        outages = coordinator.stats()["calls"][GROUP]["attempts"][OWNER]["outage"]
+        assert outages == (0 if served_by == OWNER else 1)
+
+    await world.call(program)
 
 
 def connect_unless(errors):
