@@ -43,6 +43,10 @@ class FaultlessCheck(Watcher):
     def began(self, simulation: Simulation) -> None:
         self._simulation = simulation
 
+    def resume(self) -> None:
+        """Check again, because the cluster has fully recovered from the faults so far."""
+        self._has_fault = False
+
     def did(self, what: str, process: Process | None, detail: str = "") -> None:
         if what == "start" and process is not None and not self._has_fault:
             self._starting[process] = self._common_members(process)

@@ -2,7 +2,7 @@
 
 - A node accepts only datagrams that a peer addressed to it.
 - It accepts each of a sender's sequence numbers at most once. A node and its clone count as one sender.
-- Neither a dropped datagram nor a discovery ping (addressed to any node) changes a register.
+- No dropped datagram, discovery ping (addressed to any node) or remote query changes a register.
 - A node that has a peer's register accepts nothing from that peer's clone, unless the clone replies to a
   cookie or ping meant for the original.
 - Datagrams between correct nodes are dropped only for the reasons in `EXPECTED`.
@@ -87,7 +87,9 @@ class ReplayCheck:
     def taken(self, process: Process, datagram: bytes, source: Address, reason: str | None) -> None:
         """Check a node's decision to accept or drop a datagram."""
         origin = self._origins.get(datagram)
-        if reason is None:
+        if origin is None and self._outsiders.get(source) == "query":
+            self._unchanged(process, reason or "query")
+        elif reason is None:
             self._accepted(process, origin, datagram, source)
         else:
             self._tally[f"refused: {reason}"] += 1

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from gossipgroups import Majority
+from sims.ageing.past import Past
 from sims.jobs.fleet import measures as fleet_measures
 from sims.jobs.fleet.cases import (
     Distribute,
@@ -27,7 +28,7 @@ from sims.jobs.share.cluster import ShareCluster
 
 __all__ = ["Case", "Fault", "Majority", "Work", "breaks", "check", "play"]
 __all__ += ["Distribute", "FleetCase", "Leave", "Outage", "Replace", "Restart", "Return", "Verify", "Wait"]
-__all__ += ["Drain", "Reweigh", "ShareCase", "Unstick"]
+__all__ += ["Drain", "Past", "Reweigh", "ShareCase", "Unstick"]
 
 
 def play(case: Case) -> tuple[Cluster, dict[str, Reading]]:

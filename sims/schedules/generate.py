@@ -1,7 +1,8 @@
 """Generates a random schedule from a seed.
 
 Each schedule omits some step types and favours others, so that a large campaign covers rare combinations
-(swarm testing: Groce et al., ISSTA 2012). A few schedules have 128 nodes and fewer steps.
+(swarm testing: Groce et al., ISSTA 2012). A few schedules have 128 nodes and fewer steps. A
+quarter of the others start from an old cluster (`sims.ageing`).
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from typing import Any, Literal
 from gossipgroups.protocol.wire.messages import SLOTS
 from gossipgroups.testing.latency import Constant, Exponential, Latency, LogNormal, Recorded, Uniform
 from gossipgroups.testing.medium import Line
+from sims.ageing.past import draw_past
 from sims.schedules.applications import HANDLERS, MIXED
 from sims.schedules.attacker import ATTACKS
 from sims.schedules.faults import FAULTS
@@ -97,6 +99,8 @@ MAX_NODES_FOR_LARGE_REPAIR = 5
 """Among more nodes, checking such a state is slow, and gossip removes most of the difference."""
 LARGE_REPAIR_FRACTION = 0.3
 """Fraction of those schedules that end with hundreds of members that differ between two sides."""
+RECREATING_FRACTION = 0.6
+"""Fraction of aged schedules in which a forgetful node is the first to use a deleted group."""
 STEADY = Line(latency=Constant(0.0005))
 STEADY_LINES = (STEADY, STEADY, *(STEADY.but(bandwidth=12.5e6, queue=queue) for queue in (8_000, 16_000)))
 """Links without jitter, on which a burst is read in one turn. A short queue drops the end of each burst."""
@@ -446,13 +450,26 @@ def draw(seed: int, large_share: float = LARGE_SHARE) -> Schedule:
         _add_hosted_members,
         _add_slow_links,
         _add_large_repair,
+        _add_past,
     ):
         schedule = add_steps(schedule, generator)
     return schedule
 
 
+def _add_past(schedule: Schedule, generator: StepGenerator) -> Schedule:
+    """Age some clusters. Most then first re-create a forgotten group, while no fault excuses a failure."""
+    past = draw_past(schedule.seed, schedule.nodes, schedule.node_config, may_query=True)
+    if schedule.nodes > MAX_NODES or not past:
+        return schedule
+    steps = schedule.steps
+    if generator.rng.random() < RECREATING_FRACTION:
+        recreate = Operate("join or create", past.forgetful[0], generator.group)
+        steps = (recreate, Wait(CONFIG.convergence_deadline + 0.5), *steps)
+    return replace(schedule, past=past, steps=steps)
+
+
 def _add_large_repair(schedule: Schedule, generator: StepGenerator) -> Schedule:
-    """End with a large difference on steady links. It is drawn last, so the other schedules are unchanged."""
+    """End with a large difference on steady links. It is drawn late, so the other schedules are unchanged."""
     rng = generator.rng
     if schedule.nodes > MAX_NODES_FOR_LARGE_REPAIR or rng.random() >= LARGE_REPAIR_FRACTION:
         return schedule

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from gossipgroups.testing.latency import LogNormal
 from gossipgroups.testing.medium import Line
+from sims.ageing.past import draw_past
 from sims.schedules.fleet import MAX_LOSS
 from sims.schedules.generate import ENCRYPTED_FRACTION, Steps
 from sims.schedules.schedule import MIN_FORGET_AFTER, Schedule
@@ -115,4 +116,5 @@ def draw_fleet(seed: int) -> Schedule:
         seeds=rng.choice((1, 2, 2, nodes)),
         dns_lag=rng.choice(DNS_LAGS),
         steps=(*joins, *steps),
+        past=draw_past(seed, nodes, CONFIG, may_query=True),
     )

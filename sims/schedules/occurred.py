@@ -25,6 +25,7 @@ MUST_OCCUR: dict[str, tuple[str, ...]] = {
         *("quick", "stopped, told", "stopped, not told", "stalls", "port refused", "overflow"),
     ),
     "deployment": ("stop in download", "crash in download", "turn with held changes", "start checked"),
+    "past": ("visitor departed", "visitor lost", "remote query"),
     "clock": ("skew", "jump forward", "jump back"),
     "network": (
         *("latency constant", "latency uniform", "latency exponential", "latency lognormal"),
@@ -67,6 +68,7 @@ MUST_OCCUR: dict[str, tuple[str, ...]] = {
 
 MUST_OCCUR_IN_FLEETS: dict[str, tuple[str, ...]] = {
     "process": ("replace", "seed replaced", *ENDINGS, "pause", "busy", "suspend", "resume"),
+    "past": ("visitor departed", "visitor lost"),
     "network": ("stale lookup", "partition in 2", "heal", "lost"),
     "status": ("status suspect", "status dead", "status left", "status dead to alive", "forgotten"),
     "group": (

@@ -10,6 +10,7 @@ from gossipgroups.config import Config
 from gossipgroups.errors import InvalidValue
 from gossipgroups.protocol.ids import check_name
 from gossipgroups.testing.medium import Line
+from sims.ageing.past import NO_PAST, Past
 from sims.engine import Watcher
 from sims.engine.simulation import JOIN_TIMEOUT
 from sims.schedules.fleet import FleetWorld
@@ -61,6 +62,8 @@ class Schedule:
     """Seconds after which a process opens without the whole state."""
     calm_line: Line = CALM
     """The conditions of all links once the faults have ended. The cluster must become quiescent on them."""
+    past: Past = NO_PAST
+    """What the first processes live through before the head start. Its residents are the slots."""
 
     @property
     def node_config(self) -> Config:
@@ -98,6 +101,8 @@ class Schedule:
                 f"'forget_after' must be between {MIN_FORGET_AFTER:g} and {CONFIG.forget_after:g} seconds, "
                 f"got {self.forget_after}"
             )
+        if self.past and not self.up:
+            raise InvalidValue("a 'past' needs a running process; set 'up' to at least 1")
         if not self.groups:
             raise InvalidValue("'groups' must not be empty")
         for name in self.groups:
@@ -117,7 +122,7 @@ class Schedule:
 
 
 def begin(schedule: Schedule, watchers: Sequence[Watcher] = (), *, checked: bool = True) -> World:
-    """Create a schedule's world and start its processes, without running any steps."""
+    """Create a schedule's world and start and age its processes, without running any steps."""
     create: Callable[..., World] = World
     if schedule.seeds:
         create = partial(FleetWorld, seeds=schedule.seeds, dns_lag=schedule.dns_lag)
@@ -134,8 +139,11 @@ def begin(schedule: Schedule, watchers: Sequence[Watcher] = (), *, checked: bool
     )
     world.simulation.join_timeout = schedule.join_timeout
     world.calm_line = schedule.calm_line
+    world.past = schedule.past
     for slot in range(schedule.up):
         world.start(slot)
+    if schedule.past:
+        world.age()
     world.simulation.advance(schedule.head_start)
     return world
 

@@ -1,15 +1,16 @@
 """Shrinks a failing schedule by delta debugging.
 
 Two failures are equivalent if they violate the same invariant or raise the same exception type. The shrinker
-removes chunks of steps, halving the chunk size down to one, and then removes unused slots. It repeats until
-it makes no progress or has run `ATTEMPTS` schedules.
+removes the past or parts of it, then chunks of steps, halving the chunk size down to one, and then unused
+slots. It repeats until it makes no progress or has run `ATTEMPTS` schedules.
 """
 
 from __future__ import annotations
 
-from dataclasses import replace
+from dataclasses import fields, replace
 
 from gossipgroups.errors import InvalidValue
+from sims.ageing.past import NO_PAST, Past
 from sims.invariants import Broken
 from sims.schedules.schedule import Schedule, failure
 
@@ -51,9 +52,19 @@ def shrink(schedule: Schedule, attempts: int = ATTEMPTS) -> Schedule:
     before = None
     while before != search.best and search.can_continue:
         before = search.best
+        _remove_past(search)
         _remove_steps(search)
         _remove_slots(search)
     return search.best
+
+
+def _remove_past(search: _Search) -> None:
+    if not search.best.past or search.fails(replace(search.best, past=NO_PAST)):
+        return
+    for field in fields(Past):
+        simpler = replace(search.best.past, **{field.name: getattr(NO_PAST, field.name)})
+        if simpler != search.best.past:
+            search.fails(replace(search.best, past=simpler))
 
 
 def _remove_steps(search: _Search) -> None:

@@ -19,10 +19,14 @@ from gossipgroups.protocol.keys import Key, KeyRing
 from gossipgroups.testing.medium import BUFFER_BYTES, Line
 from gossipgroups.transport.turns import SLACK
 from gossipgroups.transport.udp.advertise import CHECK_INTERVAL
+from sims.ageing.nodes import age_nodes
+from sims.ageing.past import NO_PAST
+from sims.ageing.queries import Queries
 from sims.engine import Cost, Process, Simulation, Watcher, address_of, host_of
 from sims.engine.clock import Clock
 from sims.invariants import Broken, Checks
 from sims.invariants.faultless import FaultlessCheck
+from sims.measures.cluster import is_whole
 from sims.schedules.applications import Applications
 from sims.schedules.attacker import Attacker
 
@@ -82,7 +86,8 @@ class World:
         self.checks = Checks()
         self.attacker = Attacker(seed, recorded, self.checks.outsiders)
         self.applications = Applications(seed, self.checks)
-        checkers = self.attacker, self.checks, FaultlessCheck(self.checks.tally)
+        self._faultless = FaultlessCheck(self.checks.tally)
+        checkers = self.attacker, self.checks, self._faultless
         self.simulation = Simulation(
             seed,
             config,
@@ -98,6 +103,8 @@ class World:
         """The running clones, by the id that they share with the original node."""
         self.calm_line = CALM
         """The conditions of all links after `calm`."""
+        self.past = NO_PAST
+        """What `age` plays. Set it before any start, because it also gives each slot its settings."""
         self.calms = 0
         """The number of calls to `calm`."""
         self.first_joins: dict[Process, Command] = {}
@@ -183,17 +190,31 @@ class World:
             self._alone.discard(place)
         else:
             self._alone.add(place)
-        clock = Clock() if self.simulation.slack else None  # nodes on one thread share a clock
-        self._last[place] = self.simulation.start(
-            self.address(place), f"node-{place}", seeds=self._seeds(place, seeds), clock=clock
-        )
-        self._behind[place] = 0
-        self._choose_start(self._last[place])
+        self._start_process(place, f"node-{place}", self._seeds(place, seeds))
 
-    def _choose_start(self, process: Process) -> None:
-        """Start every other process as with `on_ready`."""
-        if process.number % 2 and process.node.seeds:
+    def _start_process(self, place: int, name: str, seeds: Sequence[Address]) -> Process:
+        simulation = self.simulation
+        clock = Clock() if simulation.slack else None  # nodes on one thread share a clock
+        config = self.past.config_of(place, simulation.config)
+        process = simulation.start(self.address(place), name, seeds=seeds, config=config, clock=clock)
+        self._last[place], self._behind[place] = process, 0
+        if process.number % 2 and process.node.seeds:  # every other process starts as with `on_ready`
             process.node.require_seed()
+        return process
+
+    def age(self) -> None:
+        """Take the first processes through `past`."""
+        simulation, residents = self.simulation, list(self.running.values())
+        if self.past.queries:
+            queries = Queries(self.checks.outsiders)
+            simulation.watch(queries)
+            queries.make(self.past.queries, self.address(0))
+        age_nodes(simulation, self.past, self.groups, self.address(0))
+        if not simulation.advance_until(lambda: is_whole(residents), self._rest_seconds(), POLL_INTERVAL):
+            raise Broken("rest", "not quiescent after the past: " + "; ".join(self._missing()))
+        # A lost visitor may have held a report up until its deadline.
+        if not any(process.node.stats.convergence.late for process in residents):
+            self._faultless.resume()
 
     def move(self, place: int) -> None:
         """Move a slot's process to another port. `calm` reconnects it if no peer learns of the move."""

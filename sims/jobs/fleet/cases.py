@@ -168,6 +168,10 @@ def draw(seed: int, *, has_majority: bool = False) -> FleetCase:
 
     A rotation may pass a stuck host by, and a generation may start through aliases of its seeds.
     """
+    return _draw_new_fleet(seed, has_majority=has_majority).with_drawn_past()
+
+
+def _draw_new_fleet(seed: int, *, has_majority: bool) -> FleetCase:
     rng, (layout, kind) = Random(f"fleet {seed} {has_majority}"), scenario_of(seed).split()
     preset = rng.choice(["lan", "lan", "lan", "wan"])
     deadline = PRESETS[preset]().convergence_deadline

@@ -103,6 +103,10 @@ class Fleet(Cluster):
             async with trio.open_nursery() as self._nursery:
                 for slot in case.slots:
                     self._create(slot)
+                if case.past:
+                    await self._await_whole()
+                    pod = self._slots[case.hosts[0]]
+                    await self._age(seeds=[pod.coordinator.node.address], keys=self._keys_of(pod))
                 await self._settle_whole()
                 await self._create_empty_groups()
                 self.began = now()
@@ -119,13 +123,16 @@ class Fleet(Cluster):
 
     async def _settle_whole(self) -> dict[Work, float]:
         """Wait until all pods have started, are one cluster, and have divided the job."""
+        await self._await_whole()
+        return await self._settle(bounds.balance, watch=0)
+
+    async def _await_whole(self) -> None:
         with trio.move_on_after(MAX_START):
             while any(pod.started == inf for pod in self._slots.values()):
                 await self._changed.wait()
         with trio.move_on_after(bounds.split(self.case, bounds.REFRESH) + 1):
             while self.splits and self.splits[-1].ended == inf:
                 await self._changed.wait()
-        return await self._settle(bounds.balance, watch=0)
 
     def _check_split(self) -> None:
         running = (pod for pod in self.pods.values() if pod.started <= now() < pod.stopping)
@@ -151,7 +158,7 @@ class Fleet(Cluster):
         options: dict[str, Any] = {
             "bind": f"0.0.0.0:{SEED_PORT if is_seed else 0}",
             "seeds": self._seed_names(pod),
-            "config": case.config,
+            "config": case.config_of(pod.host),
             "join_timeout": JOIN_TIMEOUT,
         }
         while True:
@@ -198,6 +205,8 @@ class Fleet(Cluster):
 
     async def _work(self, pod: Pod) -> None:
         self._nursery.start_soon(self._probe, pod)
+        if self.case.past:
+            await self._has_aged.wait()
         if pod.host not in SEEDS:
             await pod.coordinator.join_group(GROUP, create=True)
             await self._call(pod, self.case.work)

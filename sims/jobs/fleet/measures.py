@@ -7,6 +7,7 @@ from itertools import pairwise
 from math import inf
 
 import gossipgroups as gg
+from sims.ageing.past import VISITOR_PREFIX
 from sims.harness.runs import overlapping
 from sims.jobs.fleet import bounds
 from sims.jobs.fleet.cases import JOIN_TIMEOUT, SEEDS
@@ -88,7 +89,8 @@ def _ghosts(fleet: Fleet) -> Iterator[Reading]:
             (time, pod, name, "shared a job with") for name in members if not _has_been_absent(pod, time)
         ]
     for time, pod, name, verb in seen:
-        age = total(without(fleet.pods[name].ended, time, _frozen(pod)))
+        ended = fleet.aged if name.startswith(VISITOR_PREFIX) else fleet.pods[name].ended
+        age = total(without(ended, time, _frozen(pod)))
         yield Reading("ghosts", age, bounds.ghost(fleet.case), f"{pod} {verb} {name} at {time:.2f}")
 
 
@@ -135,11 +137,14 @@ def _false_leaves(fleet: Fleet) -> Iterator[Reading]:
     false = []
     for time, pod, event in fleet.events:
         if isinstance(event, gg.MemberLeftGroup) and event.group_id == GROUP:
-            gone = fleet.pods[event.member_id]
+            name = event.member_id
         elif isinstance(event, gg.NodeFailed | gg.NodeLeft):
-            gone = fleet.pods[event.name]
+            name = event.name
         else:
             continue
+        if name.startswith(VISITOR_PREFIX):
+            continue
+        gone = fleet.pods[name]
         if pod.is_stuck or gone.is_stuck:
             continue
         if time < min(gone.stopping, fleet.ended) and not any(

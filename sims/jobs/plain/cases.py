@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, fields, replace
+from dataclasses import dataclass, field, fields, replace
 from itertools import count
 from random import Random
+from typing import Self
 
 from gossipgroups import Config, Majority, owner
 from gossipgroups.config import PRESETS
 from gossipgroups.jobs.rules.job import Job
 from gossipgroups.testing import Line, Uniform
+from sims.ageing.past import NO_PAST, Past, draw_past
 
 GROUP = "workers"
 ROUND_TRIPS = {"local": 0.0002, "lan": 0.002, "wan": 0.2}
@@ -42,8 +44,8 @@ LONG_FAULT = 1200.0
 class Replayable:
     def __repr__(self) -> str:
         """Return source code that omits the defaults."""
-        values = ((field, getattr(self, field.name)) for field in fields(self))
-        listed = ", ".join(f"{field.name}={value!r}" for field, value in values if value != field.default)
+        values = ((each, getattr(self, each.name)) for each in fields(self))
+        listed = ", ".join(f"{each.name}={value!r}" for each, value in values if value != each.default)
         return f"{type(self).__name__}({listed})"
 
 
@@ -102,10 +104,23 @@ class Case(Replayable):
     seed: int = 0
     hosted: dict[str, int] | None = None
     """How many members each host's process also hosts in the group. They must not affect the jobs."""
+    past: Past = field(default=NO_PAST, kw_only=True)
+    """What the first processes live through before they join the group. Its residents are the `slots`."""
 
     @property
     def config(self) -> Config:
         return PRESETS[self.preset]()
+
+    @property
+    def slots(self) -> str:
+        """The hosts of all nodes, including any that run no jobs."""
+        return self.hosts
+
+    def config_of(self, host: str) -> Config:
+        return self.past.config_of(self.slots.index(host), self.config)
+
+    def with_drawn_past(self) -> Self:
+        return replace(self, past=draw_past(self.seed, len(self.slots), self.config))
 
     @property
     def line(self) -> Line:
@@ -172,6 +187,7 @@ def draw(
     hosting = Random(f"{seed} hosted")  # separate, so that a seed keeps its other choices
     if hosting.random() < 0.3:
         case = replace(case, hosted={host: hosting.choice([1, 4, 20]) for host in victims})
+    case = case.with_drawn_past()
     if scenario == "none":
         return replace(case, watch=15.0)
     # Some cases outlast the longest probation or penalty, whose end might move shards.

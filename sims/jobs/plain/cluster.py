@@ -21,6 +21,7 @@ from gossipgroups.jobs.rules.listing import claim_in
 from gossipgroups.jobs.rules.record import Claim
 from gossipgroups.logs import error_hook
 from gossipgroups.testing.scheduler import Suspension, seeded_scheduler
+from sims.ageing.coordinators import age_coordinators
 from sims.harness.coordinators import Process, open_coordinators
 from sims.harness.runs import Run
 from sims.jobs.plain import bounds
@@ -103,6 +104,8 @@ class Cluster:
         self.errors: list[BaseException] = []
         self.began = self.calm = self.ended = inf
         """When the faults began, when the last one ended, and when the observation did."""
+        self.aged = 0.0
+        """When the case's past ended, and the members could join the group."""
         self.formed: dict[Work, float] = {}
         self.balanced: dict[Work, float] = {}
         """For each job, since when it was balanced without interruption, before the faults and after them."""
@@ -112,6 +115,7 @@ class Cluster:
         """For each fault and job, the seconds from the fault's end until its member had its share."""
         self._members: dict[str, Member] = {}
         self._numbers, self._changed = count(), trio.Event()
+        self._has_aged = trio.Event()
 
     def play(self) -> Self:
         with seeded_scheduler(self.case.seed):
@@ -139,6 +143,8 @@ class Cluster:
                 self._network.set_clock_offset(host, seconds)
             for host in case.hosts:
                 self._start(host)
+            if case.past:
+                await self._age(seeds=list(case.hosts[0]))
             self.formed = await self._settle(bounds.formation, watch=0)
             self.began, self.first_balanced = now(), inf
             async with trio.open_nursery() as faults:
@@ -148,6 +154,11 @@ class Cluster:
             self.ended = now()
             for member in self._members.values():
                 self._crash(member)
+
+    async def _age(self, **options: Any) -> None:
+        await age_coordinators(self._network, self.case.past, self.case.config, [GROUP], **options)
+        self.aged = now()
+        self._has_aged.set()
 
     # Observation.
 
@@ -208,10 +219,16 @@ class Cluster:
         has_lease = any(fault.kind == "lease" and fault.host == host for fault in case.faults)
         lease = 2 * case.config.probe_period if has_lease else None
         seeds, main = list(case.seeds or case.hosts), partial(self._main, member, lease)
-        options: dict[str, Any] = {"seeds": seeds, "config": case.config, "lease": lease, "start_alone": True}
+        config = case.config_of(host)
+        options: dict[str, Any] = {"seeds": seeds, "config": config, "lease": lease, "start_alone": True}
         self._nursery.start_soon(partial(self._processes.run, member, main, **options))
 
     async def _main(self, member: Member, lease: float | None, coordinator: gg.Coordinator) -> None:
+        while self.case.past and not self._has_aged.is_set():
+            if lease:
+                coordinator.renew_lease()
+            with trio.move_on_after(lease / 4 if lease else inf):
+                await self._has_aged.wait()
         async with trio.open_nursery() as nursery:
             await coordinator.join_group(GROUP, create=True)
             for number in range((self.case.hosted or {}).get(member.host, 0)):

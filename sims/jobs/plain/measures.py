@@ -29,7 +29,7 @@ def measure(cluster: Cluster) -> Iterator[Reading]:
 
 def check_balance(cluster: Cluster, work: Work, formation: float, balance: float) -> Iterator[Reading]:
     """A job is divided within these bounds, after the start and after the faults."""
-    yield Reading("formation", cluster.formed.get(work, inf), formation, work)
+    yield Reading("formation", cluster.formed.get(work, inf) - cluster.aged, formation, work)
     running = [run for run in cluster.runs if run.work == work and run.ended >= cluster.ended]
     yield Reading("balance", cluster.balanced.get(work, inf) - cluster.calm, balance, f"{work}: {running}")
 

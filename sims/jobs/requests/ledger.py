@@ -14,6 +14,7 @@ from typing import Any
 import trio
 
 import gossipgroups as gg
+from sims.ageing.past import NO_PAST, Past
 
 HOSTS = ("a", "b", "c")
 SHARDS, TIMEOUT = 3, 8.0
@@ -35,6 +36,9 @@ class Ledger:
     is_calm: bool = False
     open_calls: int = 0
     recovered: set[int] = field(default_factory=set)
+    past: Past = NO_PAST
+    is_ageing: bool = False
+    """Whether the programs must wait for the end of the past before they join the group."""
 
     def __post_init__(self) -> None:
         self.random, self._numbers = Random(self.seed), count()
@@ -54,6 +58,9 @@ class Ledger:
     @property
     def has_hung_key(self) -> bool:
         return self.seed % 4 == 3
+
+    def config_of(self, host: str) -> gg.Config:
+        return self.past.config_of(HOSTS.index(host), gg.Config.lan())
 
     def nested_value(self, value: Any, target: gg.Target | None) -> Value | None:
         """Return the value of the request that a handler sends after its work, if it sends one."""

@@ -67,12 +67,15 @@ async def run_async(ledger: Ledger, library: Any, host: str) -> None:
             await library.sleep(0.25)
 
     options: dict[str, Any] = {"bind": "0.0.0.0:7946", "seeds": "a:7946", "start_alone": True}
+    options["config"] = config = ledger.config_of(host)
     me: Any
     tasks: Any
-    async with gg.open_coordinator(host, **options) if library is trio else open_blocking(host) as me:
+    async with gg.open_coordinator(host, **options) if library is trio else open_blocking(host, config) as me:
         process = me.node.node_id.hex()
         me.answer_owner("g", "t", handle)
         me.answer("g", "t", handle)
+        while ledger.is_ageing:
+            await library.sleep(0.25)
         await me.join_group("g", create=True)
         functions = callers(ledger, ask_owners, ask_members, ask_hung) if host == "a" else [follow_schedule]
         async with trio.open_nursery() if library is trio else asyncio.TaskGroup() as tasks:
@@ -81,8 +84,8 @@ async def run_async(ledger: Ledger, library: Any, host: str) -> None:
             await gg.run_shards(me, "g", SHARDS, job)
 
 
-def open_blocking(host: str) -> gg.BlockingCoordinator:
-    return gg.get_coordinator("gossip://a:7946?bind=0.0.0.0:7946&start_alone=true", host)
+def open_blocking(host: str, config: gg.Config) -> gg.BlockingCoordinator:
+    return gg.get_coordinator("gossip://a:7946?bind=0.0.0.0:7946&start_alone=true", host, config=config)
 
 
 def run_threads(ledger: Ledger, host: str) -> None:
@@ -119,10 +122,12 @@ def run_threads(ledger: Ledger, host: str) -> None:
         while ledger.keeps_asking:
             function()
 
-    with open_blocking(host) as me:
+    with open_blocking(host, ledger.config_of(host)) as me:
         process = me.node.node_id.hex()
         me.answer_owner("g", "t", handle)
         me.answer("g", "t", handle)
+        while ledger.is_ageing:
+            time.sleep(0.25)
         me.join_group("g", create=True).get()
         for function in callers(ledger, ask_owners, ask_members, ask_hung) if host == "a" else []:
             threading.Thread(target=repeat, args=[function], daemon=True).start()

@@ -11,6 +11,7 @@ from typing import Literal
 
 import trio
 
+from gossipgroups import Config
 from gossipgroups.testing import (
     BadLines,
     Busy,
@@ -26,7 +27,9 @@ from gossipgroups.testing import (
     Stop,
     Wait,
 )
-from gossipgroups.testing.cluster import Cluster
+from gossipgroups.testing.cluster import FORMATION_TIME, Cluster
+from sims.ageing.coordinators import age_coordinators
+from sims.ageing.past import draw_past
 from sims.jobs.requests.ledger import HOSTS, TIMEOUT, Ledger
 from sims.jobs.requests.programs import run_async, run_threads
 
@@ -49,10 +52,31 @@ class Tell(Step):
         return f"Tell({self.host!r})"
 
 
+@dataclass(frozen=True, repr=False)
+class Age(Step):
+    """Begin the ledger's past, after which the programs join the group."""
+
+    ledger: Ledger
+
+    def take(self, cluster: Cluster) -> None:
+        async def age() -> None:
+            await age_coordinators(cluster.network, self.ledger.past, Config.lan(), ["g"], seeds=HOSTS[:1])
+            self.ledger.is_ageing = False
+
+        cluster._nursery.start_soon(age)
+
+    def __repr__(self) -> str:
+        return f"Age({self.ledger.past})"
+
+
 def draw(ledger: Ledger) -> Schedule:
-    """Return a schedule of three faults, which may overlap."""
+    """Return a schedule of three faults, which may overlap. The ledger gets the seed's past."""
     random, is_graceful = Random(ledger.seed), ledger.is_graceful
     steps: list[Step] = [BadLines(0, 0.02)]  # latency keeps the asker's view behind the owner's
+    ledger.past = draw_past(ledger.seed, len(HOSTS), Config.lan())
+    if ledger.past:
+        ledger.is_ageing = True
+        steps[:0] = [Age(ledger), Wait(ledger.past.seconds(Config.lan()) + FORMATION_TIME)]
     recoveries: list[Step] = []
     for _ in range(3):
         host = random.choice(HOSTS[1:])

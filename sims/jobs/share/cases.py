@@ -107,4 +107,4 @@ def draw(seed: int, *, has_majority: bool = False) -> ShareCase:
         max_moves=rng.choice([None, 1, 1, 2, 3]),
         drains=tuple(drains),
         reweighs=reweighs,
-    )
+    ).with_drawn_past()
