@@ -167,9 +167,9 @@ def _report(scores: Scores, baselines: Mapping[str, Scores], reasons: Mapping[Su
     )
     steps = describe_small_steps(find_small_steps(scores, baselines))
     skipped = [
-        f"skipping {cluster} against {name}, which has no faults in sequence"
+        f"skipping {cluster} against {name}, which has no {kind}"
         for name, baseline in baselines.items()
-        for cluster in sorted(find_newer_clusters(scores, baseline))
+        for cluster, kind in sorted(find_newer_clusters(scores, baseline).items())
         if belongs_in(cluster, name)
     ]
     click.echo("\n".join([*skipped, *steps, *map(describe, differences), summary, *missing]))

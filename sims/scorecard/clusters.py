@@ -7,6 +7,8 @@ from dataclasses import dataclass
 
 from gossipgroups import Config, Majority
 from gossipgroups.testing import Line, Uniform
+from sims.ageing.past import Past
+from sims.scorecard.aged import heal_halves, recreate_group, retire_seeds, stay_idle
 from sims.scorecard.sequences import delay_grows, lose_after_blip, lose_after_congestion, partition_twice
 from sims.scorecard.situations import (
     add_beside_lost,
@@ -84,6 +86,19 @@ SEQUENCES = {
     ),
 }
 """The clusters with faults in sequence. Runs saved up to 0.8.0 lack them."""
+# The forgetful nodes remember the lost addresses for long enough to heal the partition among them.
+_PAST = Past(departed=1, lost=32, forgetful=(0, 1, 2, 3, 4), forget_after=60, retuned=(3,))
+AGED = {
+    "aged6": Cluster(
+        Setup(6, past=_PAST),
+        [stay_idle, retire_seeds, heal_halves, add_one, short_lived, recreate_group],
+        seeds=1,
+        scores_ends=False,
+    ),
+}
+"""The clusters with a past. Runs saved up to 0.10.0 lack them."""
+LATER_KINDS = {"faults in sequence": SEQUENCES, "aged cluster": AGED}
+"""The kinds of cluster that earlier runs lack."""
 CLUSTERS = {
     "lan3": Cluster(
         Setup(3), [*_SINGLE_CHANGES, *_STARTS, lose_one, rolling_restart, partition_and_heal], seeds=4
@@ -140,6 +155,7 @@ CLUSTERS = {
         too_old=("0.4.0", "0.5.0", "0.6.0"),
     ),
     **SEQUENCES,
+    **AGED,
 }
 
 

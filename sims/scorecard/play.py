@@ -78,6 +78,8 @@ def _simulate(cluster: Cluster, situations: Sequence[Situation], seed: int) -> l
                             # The random part varies the phase of the nodes' timers.
                             await trio.sleep(max(0, SPACING - cluster.window) + world.random.random())
                         meters.append(await world.measure(situation, cluster.window))
+                        if situation is start_together and cluster.setup.past:
+                            await world.age()
                         if situation is start_together and cluster.age:
                             await trio.sleep(cluster.age)
                     for name in sorted(world.nodes):

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from statistics import fmean
 
-from sims.scorecard.clusters import SEQUENCES, belongs_in
+from sims.scorecard.clusters import LATER_KINDS, belongs_in
 from sims.scorecard.figures import FIGURES, QUANTILES, is_small_step, loss, significant_loss, summarise
 from sims.scorecard.reasons import Reason, Subject
 from sims.scorecard.scores import Scores, cluster_of
@@ -52,19 +52,20 @@ def find_small_steps(scores: Scores, baselines: Mapping[str, Scores]) -> Iterato
 def find_missing_rows(scores: Scores, baselines: Mapping[str, Scores]) -> Iterator[str]:
     """Yield a message for each row of the run's clusters that only one side has."""
     for release, baseline in baselines.items():
-        clusters = set(map(cluster_of, scores)) - find_newer_clusters(scores, baseline)
+        clusters = set(map(cluster_of, scores)) - find_newer_clusters(scores, baseline).keys()
         for row in sorted(scores.keys() ^ baseline.keys()):
             if cluster_of(row) in clusters and belongs_in(cluster_of(row), release):
                 side = "the baseline" if row in scores else "this run"
                 yield f"cannot compare {row!r} with {release}: {side} lacks it; record that cluster again"
 
 
-def find_newer_clusters(scores: Scores, baseline: Scores) -> set[str]:
-    """Return the clusters to skip because a run that was saved up to 0.8.0 cannot have them."""
+def find_newer_clusters(scores: Scores, baseline: Scores) -> dict[str, str]:
+    """Return the clusters to skip, each with its kind, because the baseline was saved before that existed."""
     played, saved = set(map(cluster_of, scores)), set(map(cluster_of, baseline))
-    is_earlier = saved.isdisjoint(SEQUENCES)
-    is_comparable = not saved.isdisjoint(played)
-    return played & SEQUENCES.keys() if is_earlier and is_comparable else set()
+    if saved.isdisjoint(played):
+        return {}  # nothing would be compared
+    lacking = {kind: clusters for kind, clusters in LATER_KINDS.items() if saved.isdisjoint(clusters)}
+    return {name: kind for kind, clusters in lacking.items() for name in clusters if name in played}
 
 
 def _pair_samples(

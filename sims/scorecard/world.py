@@ -25,10 +25,14 @@ from gossipgroups import (
     run_shards,
 )
 from gossipgroups.testing import Line, SimulatedNetwork
+from sims.ageing.coordinators import age_coordinators
+from sims.ageing.past import NO_PAST, Past
 from sims.scorecard.meter import MemberEvent, Meter
 
 GROUP = "workers"
 HOSTED_GROUP = "agents"
+DELETED_GROUP = "batch"
+"""The group that the visitors of a past have used."""
 TOPIC = "ping"
 SHARDS = 32
 DETECTION_LIMIT = 30
@@ -47,6 +51,8 @@ class Setup:
     """Extra bytes in each member's capabilities."""
     has_job: bool = False
     majority: Majority | None = None
+    past: Past = NO_PAST
+    """What follows the start. Its residents are the hosts, in the order in which they are added."""
 
 
 class World:
@@ -63,7 +69,8 @@ class World:
         self.members: defaultdict[str, set[str]] = defaultdict(set)
         """The true members of each group."""
         self._nursery = nursery
-        self._host_count = 0
+        self._configs: dict[str, Config] = {}
+        """The settings of each host."""
         self._hosted: defaultdict[str, list[str]] = defaultdict(list)
         self._senders: list[Coordinator] = []
         """Every node that has run during this situation."""
@@ -94,10 +101,16 @@ class World:
 
     def add_host(self) -> str:
         """Return the name of a new host, on which nothing runs yet."""
-        name = f"node-{self._host_count:03}"
-        self._host_count += 1
-        self.network.name(name, f"10.0.{self._host_count >> 8}.{self._host_count & 255}")
+        index = len(self._configs)
+        name, number = f"node-{index:03}", index + 1
+        self._configs[name] = self.setup.past.config_of(index, self.setup.config)
+        self.network.name(name, f"10.0.{number >> 8}.{number & 255}")
         return name
+
+    async def age(self) -> None:
+        """Take the running nodes through the past, which no meter records."""
+        setup = self.setup
+        await age_coordinators(self.network, setup.past, setup.config, [DELETED_GROUP], seeds=self.seeds)
 
     def pick(self, count: int = 1) -> list[str]:
         """Return random running nodes, which are not seeds unless there are too few others."""
@@ -224,7 +237,7 @@ class World:
         started: Callable[[], None],
     ) -> None:
         expected = self.members[GROUP] & self.nodes.keys()
-        async with open_coordinator(name, bind="0.0.0.0:7946", config=self.setup.config, **options) as node:
+        async with open_coordinator(name, bind="0.0.0.0:7946", config=self._configs[name], **options) as node:
             self._senders.append(node)
             lacking = (expected & self.members[GROUP]) - _view(node, GROUP)
             if lacking and not options.get("start_alone"):

@@ -17,7 +17,7 @@ from gossipgroups.testing import Line, Uniform
 from sims.scorecard import sequences, situations
 from sims.scorecard.__main__ import main
 from sims.scorecard.calibration import ROUNDS, count_false_alarms, find_misses, select_rounds
-from sims.scorecard.clusters import CLUSTERS, SEQUENCES, Cluster, belongs_in, rows_of
+from sims.scorecard.clusters import AGED, CLUSTERS, SEQUENCES, Cluster, belongs_in, rows_of
 from sims.scorecard.commit import play_commit
 from sims.scorecard.figures import FIGURES, TOLERANCES, is_small_step, significant_loss
 from sims.scorecard.meter import Meter
@@ -155,7 +155,8 @@ def replay(release, first_round, baseline):
             row: select_rounds(retired(release)[row], rounds) for name in clusters for row in rows_of(name)
         }
 
-    return play_and_confirm(play_stored, clusters_in(release), 1, {"old": baseline}, {})
+    clusters = [name for name in clusters_in(release) if name not in AGED]  # no retired baseline has those
+    return play_and_confirm(play_stored, clusters, 1, {"old": baseline}, {})
 
 
 def test_each_round_of_0_8_fails_against_0_7_after_a_blip():
@@ -327,6 +328,16 @@ def test_run_from_before_the_quantiles_and_sequences_compares_both_ways(tmp_path
     assert result.exit_code == 0
     assert f"skipping faults3 against {earlier}" in result.output
     assert invoke("faults3", "--load", present, "--against", earlier).exit_code == 1  # nothing was compared
+
+
+def test_run_from_before_the_aged_cluster_skips_only_that(tmp_path):
+    earlier = tmp_path / "earlier.json"
+    save_scores({row: STORED[NEWEST][row] for row in rows_of("faults3")}, earlier)
+    arguments = "--load", BASELINES / f"{NEWEST}.json", "--against", earlier
+    result = invoke("faults3", "aged6", *arguments)
+    assert result.exit_code == 0
+    assert f"skipping aged6 against {earlier}, which has no aged cluster" in result.output
+    assert invoke("faults3", "faults8", *arguments).exit_code == 1
 
 
 def test_cluster_that_releases_cannot_play_is_compared_with_its_first_recording(tmp_path):
