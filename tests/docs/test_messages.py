@@ -16,9 +16,15 @@ CODE = blocks_of(ROOT / "docs" / "messages.md")[0].code
 HOSTS = ("alpha", "beta", "gamma")
 PARTITION = Schedule(HOSTS, (Partition({"alpha"}), Wait(6.0), Heal()))
 PAUSE = Schedule(HOSTS, (Pause("alpha"), Wait(6.0), Resume("alpha")))
+UNNOTICED_DEATH = Schedule(
+    HOSTS,
+    (Wait(0.603), Partition({"beta"}), Wait(1.857), Partition({"alpha"}), Wait(1.809), Heal()),
+    seed=39967,
+)
+"""beta refutes its suspicion through gamma, and never hears that alpha has declared it dead."""
 WRITE_INTERVAL = 1.0
 RELOAD_DELAY = 2.0
-"""Seconds until a cleared cache is full again. The page promises nothing for entries that load at once."""
+"""Seconds until a cleared cache is full again."""
 ALL_KEYS = {f"{host} {number}" for host in HOSTS for number in range(300)}
 """Each key is written only once, so that no later eviction hides a missed one."""
 
@@ -72,6 +78,7 @@ def play(code, schedule):
 @given(schedules(HOSTS, faults=[Partition, Pause], most=3))
 @example(PARTITION)
 @example(PAUSE)
+@example(UNNOTICED_DEATH)
 def test_no_cache_keeps_an_entry_whose_eviction_succeeded(schedule):
     play(CODE, schedule)
 
@@ -82,5 +89,6 @@ def test_no_cache_keeps_an_entry_whose_eviction_succeeded(schedule):
     ids=["never", "only joins"],
 )
 def test_cache_is_stale_if_it_is_cleared_less_often(events, schedule):
+    code = replaced(CODE, 'coordinator.watch_join_group("caches", tell_to_clear)', "")
     with pytest.raises(AssertionError, match="stale entries"):
-        play(replaced(CODE, "(MemberJoinedGroup, DeclaredDead, EventsLost)", events), schedule)
+        play(replaced(code, "(MemberJoinedGroup, DeclaredDead, EventsLost)", events), schedule)
