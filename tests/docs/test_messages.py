@@ -12,7 +12,7 @@ from tests.docs.test_pages import ROOT, blocks_of
 
 pytestmark = pytest.mark.usefixtures("untraced")
 
-CODE = blocks_of(ROOT / "docs" / "messages.md")[0].code
+(CODE,) = (block.code for block in blocks_of(ROOT / "docs" / "messages.md") if '"evict"' in block.code)
 HOSTS = ("alpha", "beta", "gamma")
 PARTITION = Schedule(HOSTS, (Partition({"alpha"}), Wait(6.0), Heal()))
 PAUSE = Schedule(HOSTS, (Pause("alpha"), Wait(6.0), Resume("alpha")))
