@@ -1,9 +1,10 @@
 """Follows a server's open requests, and tells those that a stop should wait for from subscriptions.
 
 A request does work, and ends by itself. A subscription only reports what happens elsewhere, may never end,
-and can be renewed at another member. Besides WebSockets, these event streams are subscriptions:
+and can be renewed at another member. Besides WebSockets, these streams are subscriptions:
 
-- The reply to a GET, such as a browser's `EventSource`, or the stream of a legacy MCP session.
+- A GET's reply without a Content-Length: a browser's `EventSource`, the stream of a legacy MCP session, or a
+  watch in NDJSON. Nothing shows whether such a reply will end, and its caller can repeat a GET.
 - MCP's `subscriptions/listen`. The protocol requires the header `Mcp-Method`, so the body is not needed.
 - A2A's `SubscribeToTask`. It lasts as long as its task, which may wait for input for ever, or run elsewhere.
 
@@ -32,7 +33,8 @@ class OpenRequest:
 
     def __init__(self, scope: dict[str, Any]) -> None:
         self._scope = scope
-        self._a2a_body = b""
+        self._start_of_body = b""
+        self._has_open_ended_reply = False
 
     def __str__(self) -> str:
         return f"{self._scope['method']} {self._scope['path']}"
@@ -40,9 +42,9 @@ class OpenRequest:
     @property
     def is_subscription(self) -> bool:
         """Whether it is known to be a subscription, which is only once its reply has begun."""
-        if SCOPE_MARK not in self._scope:
-            return False
-        return self._scope["method"] == "GET" or self.is_mcp_listener or self._subscribes_to_task()
+        if self._scope["method"] == "GET":
+            return self._has_open_ended_reply
+        return SCOPE_MARK in self._scope and (self.is_mcp_listener or self._subscribes_to_task())
 
     @property
     def is_mcp_listener(self) -> bool:
@@ -50,22 +52,34 @@ class OpenRequest:
         return SCOPE_MARK in self._scope and self._header(b"mcp-method") == b"subscriptions/listen"
 
     def observe_body(self, receive: Any) -> Any:
-        """Return a `receive` that also notes the start of an A2A body, as the application reads it."""
-        if self._header(b"a2a-version") is None:
-            return receive
+        """Return a `receive` that also notes the start of the body, as the application reads it.
+
+        Any request may be one of A2A, because the clients of A2A 0.3 send no header that says so.
+        """
 
         async def receive_and_note() -> Any:
             message = await receive()
-            self._a2a_body += message.get("body", b"")[: MAX_A2A_BODY - len(self._a2a_body)]
+            self._start_of_body += message.get("body", b"")[: MAX_A2A_BODY - len(self._start_of_body)]
             return message
 
         return receive_and_note
+
+    def observe_reply(self, send: Any) -> Any:
+        """Return a `send` that also notes whether the reply begins without a length."""
+
+        async def note_and_send(message: Any) -> None:
+            if message["type"] == "http.response.start":
+                names = (name.lower() for name, _ in message["headers"])  # `EventStreams` has made a list
+                self._has_open_ended_reply = b"content-length" not in names
+            await send(message)
+
+        return note_and_send
 
     def _subscribes_to_task(self) -> bool:
         if self._scope["path"].endswith(A2A_PATH_SUFFIX):
             return True
         try:
-            call = json.loads(self._a2a_body)
+            call = json.loads(self._start_of_body)
         except (ValueError, RecursionError):
             return False
         return isinstance(call, dict) and call.get("method") in A2A_METHODS
@@ -98,6 +112,6 @@ class OpenRequests:
         request = OpenRequest(scope)
         self._open[request] = None
         try:
-            await self._app(scope, request.observe_body(receive), send)
+            await self._app(scope, request.observe_body(receive), request.observe_reply(send))
         finally:
             del self._open[request]

@@ -19,13 +19,17 @@ from tests.calling.world import GROUP, config_of, read_body, reply, simulated
 
 LEAVE_TIME = 2
 """Seconds from the end of the conversations to the exit of an idle server."""
-MEDIA_TYPES = {"events": b"text/event-stream", "lines": b"application/x-ndjson"}
+STREAM_HEADERS = {
+    "events": [(b"content-type", b"text/event-stream")],
+    "lines": [(b"content-type", b"application/x-ndjson")],
+    "file": [(b"Content-Length", b"4")],
+}
 A2A = {"a2a-version": "1.0"}
 
 
-async def stream(receive, send, media_type, seconds):
+async def stream(receive, send, headers, seconds):
     await read_body(receive)
-    await send({"type": "http.response.start", "status": 200, "headers": [(b"content-type", media_type)]})
+    await send({"type": "http.response.start", "status": 200, "headers": iter(headers)})
     await asyncio.sleep(seconds)
     await send({"type": "http.response.body", "body": b"done"})
 
@@ -33,14 +37,14 @@ async def stream(receive, send, media_type, seconds):
 def make_app():
     """Answers /STATUS/SECONDS. A request without a session gets a new one, if its query asks for that.
 
-    With one of the `MEDIA_TYPES` in place of the status, it sends the headers at once.
+    With a key of `STREAM_HEADERS` in place of the status, it sends the headers at once.
     """
     numbers = count(1)
 
     async def app(scope, receive, send):
         status, seconds, *_ = scope["path"][1:].split("/")
-        if status in MEDIA_TYPES:
-            await stream(receive, send, MEDIA_TYPES[status], int(seconds))
+        if status in STREAM_HEADERS:
+            await stream(receive, send, STREAM_HEADERS[status], int(seconds))
             return
         await asyncio.sleep(float(seconds))
         issued = [(b"Mcp-Session-Id", b"%d" % next(numbers))] if scope["query_string"] else []
@@ -178,7 +182,9 @@ async def in_pieces(body):
         ("POST", "/events/14", {"headers": A2A, "json": ["SubscribeToTask"]}),
         ("POST", "/events/14", {"headers": A2A, "content": b"[" * 100_000}),
         ("POST", "/events/14/message:stream", {"headers": A2A}),
-        ("GET", "/lines/14", {}),
+        ("POST", "/lines/14", {}),
+        ("GET", "/file/14", {}),
+        ("GET", "/200/14", {}),
     ],
 )
 @simulated
@@ -203,7 +209,7 @@ async def test_server_stays_until_a_reply_that_has_begun_has_ended(world, caplog
         ("GET", "", {}, b"", 10),
         ("POST", "/tasks/17:subscribe", A2A, b"", 10),
         ("POST", "", A2A, b'{"params": {"id": "17"}, "method": "SubscribeToTask"}', 10),
-        ("POST", "", {"a2a-version": "0.3"}, b'{"method": "tasks/resubscribe"}', 10),
+        ("POST", "", {}, b'{"method": "tasks/resubscribe"}', 10),  # A2A 0.3 has no version header
     ],
 )
 @simulated
@@ -216,6 +222,24 @@ async def test_subscription_does_not_hold_the_stop(world, method, path, headers,
             assert await agent.exits_within(seconds)
             with pytest.raises(httpx2.RemoteProtocolError):
                 await call
+
+    await world.call(program)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("begins", ["before the stop", "during the wait"])
+@simulated
+async def test_endless_get_of_any_media_type_gets_only_the_usual_stop(world, begins):
+    async def program(coordinator):
+        calls = []
+        async with agent_of(coordinator, lambda: calls, timeout_graceful_shutdown=2) as agent:
+            agent.server.should_exit = True
+            if begins == "during the wait":
+                await asyncio.sleep(3)
+            calls.append(asyncio.create_task(agent.http.get("/lines/1000")))
+            assert await agent.exits_within(8)
+            with pytest.raises(httpx2.RemoteProtocolError):
+                await calls[0]
 
     await world.call(program)
 
