@@ -121,3 +121,67 @@ async def test_program_that_ends_a_lifespan_block_and_runs_on_becomes_ready_agai
         assert changes == [READY, STOPPING, READY]
 
     await world.call(program)
+
+
+def idle_config():
+    return config_of(lambda scope, receive, send: reply(send, ""))
+
+
+@simulated
+async def test_program_that_calls_the_steps_of_serve_itself_becomes_ready_again(world):
+    async def program(coordinator):
+        server = Server(idle_config(), coordinator, GROUP)
+        server.config.load()
+        server.lifespan = server.config.lifespan_class(server.config)
+        async with changes_of_readiness(coordinator) as changes:
+            await server.startup()
+            asyncio.get_running_loop().call_later(1, setattr, server, "should_exit", True)
+            await server.main_loop()
+            await server.shutdown()
+        assert changes == [READY, STOPPING, READY]
+
+    await world.call(program)
+
+
+@simulated
+async def test_subclass_that_resumes_its_main_loop_becomes_ready_again(world):
+    class Resuming(Server):
+        async def main_loop(self):
+            await super().main_loop()
+            self.should_exit = False
+            await super().main_loop()
+
+    async def program(coordinator):
+        server = Resuming(idle_config(), coordinator, GROUP)
+        serving = asyncio.create_task(server.serve())
+        async with changes_of_readiness(coordinator) as changes:
+            server.should_exit = True
+            await asyncio.sleep(3)
+        assert changes == [READY, STOPPING, READY]
+        server.should_exit = True
+        await serving
+
+    await world.call(program)
+
+
+@simulated
+async def test_server_ends_although_its_shutdown_unbinds_the_proxy_of_its_coordinator(world):
+    bound = []
+
+    class Proxy:
+        def __getattr__(self, name):
+            return getattr(bound[0], name)
+
+    class Unbinding(Server):
+        async def shutdown(self, sockets=None):
+            await super().shutdown(sockets)
+            bound.clear()
+
+    async def program(coordinator):
+        bound.append(coordinator)
+        server = Unbinding(idle_config(), Proxy(), GROUP)
+        asyncio.get_running_loop().call_later(1, setattr, server, "should_exit", True)
+        await server.serve()
+        assert await probe(coordinator) == READY
+
+    await world.call(program)
