@@ -1,6 +1,8 @@
 """A request is sent again only on evidence, and what the caller itself does counts against no member."""
 
 import asyncio
+import threading
+from concurrent.futures import ThreadPoolExecutor, wait
 from errno import ECONNREFUSED, ECONNRESET
 
 import httpcore2
@@ -169,6 +171,57 @@ async def test_close_by_hand_does_not_let_later_blocks_cut_off_a_block_that_is_s
 
     world.serve("a")
     assert await world.call(program) == "a"
+
+
+@simulated
+async def test_call_that_begins_while_a_later_block_closes_the_transport_is_not_cut_off(world):
+    class SlowToClose(httpx2.AsyncHTTPTransport):
+        async def aclose(self):
+            await asyncio.sleep(1)  # the default pools also close one after another
+            await super().aclose()
+
+    async def program(coordinator):
+        shared = AsyncGroupTransport(coordinator, GROUP, transport=SlowToClose())
+        async with httpx2.AsyncClient(transport=shared) as lasting:
+            await httpx2.AsyncClient(transport=shared).aclose()
+            async with httpx2.AsyncClient(transport=shared):
+                call = asyncio.create_task(lasting.post(f"http://{GROUP}/reply/2"))
+            return (await call).text
+
+    world.serve("a")
+    assert await world.call(program) == "a"
+
+
+@pytest.mark.long
+def test_thread_sends_nothing_while_a_later_block_closes_the_transport():
+    calls, is_closing = [], threading.Event()
+
+    class Inner(httpx2.BaseTransport):
+        on_close = None
+
+        def handle_request(self, request):
+            return httpx2.Response(200, json={"was_closing": is_closing.is_set()})
+
+        def close(self):
+            if self.on_close is not None:
+                self.on_close()
+
+    def call_during_close():
+        is_closing.set()
+        calls.append(threads.submit(lasting.post, f"http://{GROUP}/"))
+        wait(calls, timeout=0.3)
+        is_closing.clear()
+
+    inner = Inner()
+    with get_coordinator("gossip:///calls?bind=127.0.0.1:0", "a", seeds=()) as coordinator:
+        coordinator.join_group(GROUP, {"port": 1}, create=True).get()
+        shared = GroupTransport(coordinator, GROUP, transport=inner)
+        with ThreadPoolExecutor() as threads, httpx2.Client(transport=shared) as lasting:
+            httpx2.Client(transport=shared).close()
+            with httpx2.Client(transport=shared):
+                inner.on_close = call_during_close
+            inner.on_close = None
+            assert calls[0].result().json() == {"was_closing": False}
 
 
 @simulated
