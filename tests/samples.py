@@ -1,4 +1,4 @@
-"""Rewrites all stored output that tests compare with the code: `python -m tests.samples`."""
+"""Rewrites all stored output, and wraps the prose of the pages: `python -m tests.samples`."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from sims.fuzz import corpus
-from tests.docs import config_table, samples
+from tests.docs import config_table, samples, wrapping
 from tests.docs.reference import outline, pages
 from tests.traces import runner
 
@@ -30,6 +30,8 @@ def main() -> None:
             path.write_text(new, "utf-8")
         outcome = "unchanged" if new == old else "rewritten; read the diff, and the text around it"
         print(f"{path.relative_to(samples.ROOT)}: {outcome}")
+    for path in wrapping.PAGES:
+        path.write_text(wrapping.wrapped(path.read_text("utf-8")), "utf-8")
 
 
 if __name__ == "__main__":

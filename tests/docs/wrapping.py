@@ -3,11 +3,19 @@
 from __future__ import annotations
 
 import re
+from pathlib import Path
 
 from markdown_it import MarkdownIt
 
 WIDTH = 110
 """As for the source code. Tables, code blocks, headings and single long words may be wider."""
+
+ROOT = Path(__file__).parents[2]
+PAGES = sorted(
+    page
+    for pattern in ("*.md", "docs/**/*.md", "examples/*/README.md", "sims/**/README.md")
+    for page in ROOT.glob(pattern)
+)
 
 _PARSER = MarkdownIt("commonmark").enable("table")
 _WORD = re.compile(r"(?:``.+?``|`[^`]+`|\S)+")
