@@ -20,7 +20,11 @@ SUITES = ("api", "calling", "cli", "conformance", "jobs/api", "testing", "tooz",
 """The folders in `tests`."""
 INTERNAL = ("calling/rules",)
 """Their subfolders that test internal modules."""
-SKIPPED = {}
+SKIPPED = {
+    "it pins a corrected result: the reconnections of `Clients` counted as calls": (
+        "calling/test_counts.py::test_connection_that_cannot_be_opened_counts_as_an_outage",
+    ),
+}
 """The skipped tests by reason, such as `{"it disables a private method": ("api/test_x.py::test_y",)}`.
 
 Empty this table after a release, whose own version of each test then runs.
