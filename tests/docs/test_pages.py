@@ -220,7 +220,7 @@ def _anchors(document: Path) -> set[str]:
 
 def test_relative_links_resolve() -> None:
     missing = []
-    for document in DOCUMENTS:
+    for document in (*DOCUMENTS, ROOT / "CHANGELOG.md", ROOT / "SECURITY.md"):
         for match in _LINK.finditer(document.read_text(encoding="utf-8")):
             path, _, anchor = match["target"].partition("#")
             target = document.parent / path if path else document
