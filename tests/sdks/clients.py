@@ -187,7 +187,8 @@ async def websocket(coordinator):
 @asynccontextmanager
 async def grpc_stream(coordinator):
     def connect(host, port):
-        return grpc.aio.insecure_channel(f"{host}:{port}", [("grpc.enable_http_proxy", 0)])
+        options = [("grpc.enable_http_proxy", 0), ("grpc.use_local_subchannel_pool", 1)]
+        return grpc.aio.insecure_channel(f"{host}:{port}", options)
 
     def is_broken(error):
         return isinstance(error, grpc.RpcError) and error.code() == grpc.StatusCode.UNAVAILABLE
