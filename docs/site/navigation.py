@@ -5,8 +5,8 @@ import shutil
 from sphinx.application import Sphinx
 
 SECTIONS = {
-    "Start": "docs/install docs/tutorial docs/calling docs/concepts docs/examples docs/comparison",
-    "Build": "docs/groups docs/jobs docs/messages docs/servers docs/tooz examples/chat/README",
+    "Start": "docs/install docs/tutorial docs/concepts docs/examples docs/comparison",
+    "Build": "docs/calling docs/groups docs/jobs docs/messages docs/servers docs/tooz examples/chat/README",
     "Test": "docs/testing-pytest docs/testing docs/testing-threads docs/simulation",
     "Operate": "docs/deployment docs/kubernetes docs/monitoring docs/networks docs/configuration "
     "docs/security docs/troubleshooting",

@@ -108,8 +108,8 @@ class _Writer:
             yield f"```python\n{section.value.description}\n```"
         elif section.kind is _SECTION.admonition:
             text = self._with_links(section.value.description)
-            separator = "\n\n" if re.match(r"- |\d\. |\|", text) else " "
-            yield f"**{section.title}.**{separator}{text}"
+            is_list_or_table = re.match(r"- |\d\. |\|", text)
+            yield f"**{section.title}**\n\n{text}" if is_list_or_table else f"**{section.title}.** {text}"
         else:
             raise NotImplementedError(f"the reference cannot show a section of {section.kind.value}")
 
