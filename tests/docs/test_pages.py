@@ -128,7 +128,10 @@ def test_python_blocks_run(block: Block, tmp_path: Path) -> None:
         timeout=2 * LIMIT,
         check=False,
     )
-    assert (result.returncode, result.stderr) == (0, ""), f"{block}\n{result.stdout}{result.stderr}"
+    errors = result.stderr.splitlines()
+    if "gossipgroups.testing" in block.code:  # a simulated fault may really isolate a host
+        errors = [line for line in errors if "is isolated from all other hosts" not in line]
+    assert (result.returncode, errors) == (0, []), f"{block}\n{result.stdout}{result.stderr}"
 
 
 OUR_COMMANDS = [pair for pair in COMMANDS if is_ours(pair[1])]
