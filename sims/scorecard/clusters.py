@@ -92,7 +92,7 @@ AGED = {
     "aged6": Cluster(
         Setup(6, past=_PAST),
         [stay_idle, retire_seeds, heal_halves, add_one, short_lived, recreate_group],
-        seeds=1,
+        seeds=4,  # which lost address is pinged next makes single plays differ widely
         scores_ends=False,
     ),
 }
