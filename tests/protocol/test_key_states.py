@@ -39,6 +39,16 @@ def test_rolling_restart_keeps_a_host_without_keys():
     assert violations(scenario_of("enable", "- np np", "nothing"), restarts=True) == {}
 
 
+@pytest.mark.stored_output
+@pytest.mark.xfail(
+    reason="with 1 of 400 seeds, a node briefly drops a peer that it reaches only through a third node",
+    raises=AssertionError,
+)
+def test_views_stay_whole_after_a_visitor_has_linked_two_clusters():
+    scenario = scenario_of("rotate twice", "no x x", "stay", "xno")
+    assert violations(scenario, has_sole_seed=True, seed=66) == {}
+
+
 @pytest.mark.long
 @pytest.mark.usefixtures("untraced_test")
 @pytest.mark.parametrize("plan", PLANS)
