@@ -39,6 +39,8 @@ def play(code, schedule):
     code = replaced(code, '"gossip://", "cache-1"', f'"gossip://{",".join(HOSTS)}?bind=0.0.0.0:7946", host')
     setup, eviction = replaced(code, '"evict", "user:17"', '"evict", key').split("    replies = ")
     program = f"{setup}    work(host, cache, lambda key: {eviction.splitlines()[0].partition('#')[0]})"
+    # CPython exits by SIGINT if `exec` of a string has raised KeyboardInterrupt, as a simulated stop does.
+    compiled = compile(program, "messages.md", "exec")
     caches, succeeded_at, written, evicted = {}, {}, set(), set()
 
     def work(host, cache, evict):
@@ -66,7 +68,7 @@ def play(code, schedule):
             )
 
     schedule.play(
-        lambda host: exec(program, {"host": host, "work": work}),  # noqa: S102 - the manual's code
+        lambda host: exec(compiled, {"host": host, "work": work}),  # noqa: S102 - the manual's code
         backend="threads",
         ready=caches_are_full,
         after_calm=nothing_is_stale,
