@@ -111,7 +111,7 @@ def figures_in(page):
 
 
 def test_table_of_speed_has_the_measured_figures():
-    """`tox -e peers` rewrites the results, but not the README's copy."""
+    """`tox -e figures -- peers peers-80ms` rewrites the results, but not the README's copy."""
     shown = figures_in(ROOT / "README.md")
     measured = figures_in(ROOT / "docs" / "results" / "other-libraries.md")
     assert shown
