@@ -25,6 +25,10 @@ WALKTHROUGHS = {ROOT / "README.md", ROOT / "docs" / "tutorial.md", ROOT / "docs"
 """Pages whose listings and console sessions depend on each other. Each has a test file that runs them."""
 
 _NOT_RUN = re.compile(r"<!-- not run: (?P<reason>\S.*?) *-->")
+_ISOLATION = re.compile(
+    r"coordinator '[^']+' is isolated from all other hosts \(\d+ time\(s\) since its start\): "
+    r"this host is cut off, or they have all failed\. Run 'gossipgroups check' here"
+)
 _LINK = re.compile(r"\[[^\]]*\]\((?P<target>[^)\s]+)\)")
 
 
@@ -130,7 +134,7 @@ def test_python_blocks_run(block: Block, tmp_path: Path) -> None:
     )
     errors = result.stderr.splitlines()
     if "gossipgroups.testing" in block.code:  # a simulated fault may really isolate a host
-        errors = [line for line in errors if "is isolated from all other hosts" not in line]
+        errors = [line for line in errors if not _ISOLATION.fullmatch(line)]
     assert (result.returncode, errors) == (0, []), f"{block}\n{result.stdout}{result.stderr}"
 
 
