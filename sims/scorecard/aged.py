@@ -16,7 +16,7 @@ async def stay_idle(world: World) -> None:
 
 
 async def retire_seeds(world: World) -> None:
-    """Both seeds stop for good. Only the nodes that start later are told of the new ones."""
+    """Both seeds stop permanently. Only the nodes that start later are told of the new ones."""
     await world.together(world.stop, world.seeds)
     world.seeds = sorted(world.nodes)[:2]
 

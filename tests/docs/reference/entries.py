@@ -84,13 +84,13 @@ def _function_entry(title: str, source: griffe.Function, called_as: str) -> Entr
     else:
         statement = "await " if "async" in source.labels else ""
     signature = f"{statement}{called_as}({_parameter_list(parameters)}){result}"
-    return Entry(title, source, sections_of(source), signature, [each.name for each in parameters])
+    return Entry(title, source, sections_of(source), signature, [parameter.name for parameter in parameters])
 
 
 def _class_entry(path: str, source: griffe.Class) -> Entry:
     name = source.name
     entry = Entry(name, source, sections_of(source))
-    listed_bases = [base for base in source.mro() if any(each.endswith(f".{base.name}") for each in _LISTED)]
+    listed_bases = [base for base in source.mro() if any(name.endswith(f".{base.name}") for name in _LISTED)]
     entry.inherited = {key for base in listed_bases for key in base.all_members if not key.startswith("_")}
     if any(source.all_members[key].is_attribute for key in entry.inherited):
         entry.base = listed_bases[0].name
@@ -99,13 +99,13 @@ def _class_entry(path: str, source: griffe.Class) -> Entry:
     if name not in WITHOUT_FIELDS:
         entry.attributes = {key: _description(source, key, member) for key, member in attributes.items()}
 
-    is_error = any(each.name == "GossipError" for each in (source, *source.mro()))
+    is_error = any(cls.name == "GossipError" for cls in (source, *source.mro()))
     if not (is_error or name in NOT_CONSTRUCTED | WITHOUT_FIELDS):
         parameters = _public_parameters(source.parameters)
         if "NamedTuple" in map(str, source.bases):
             parameters = [griffe.Parameter(key, default=member.value) for key, member in attributes.items()]
         entry.signature = f"{name}({_parameter_list(parameters)})"
-        entry.parameters = [each.name for each in parameters]
+        entry.parameters = [parameter.name for parameter in parameters]
 
     for key, member in members.items():
         if member.is_function:
@@ -125,8 +125,8 @@ def _public_members(
 
 
 def _description(source: griffe.Class, name: str, attribute: griffe.Object) -> str:
-    for each in (source, *source.mro()):
-        for section in sections_of(each):
+    for cls in (source, *source.mro()):
+        for section in sections_of(cls):
             if section.kind is griffe.DocstringSectionKind.attributes:
                 for item in section.value:
                     if item.name == name:
@@ -135,7 +135,11 @@ def _description(source: griffe.Class, name: str, attribute: griffe.Object) -> s
 
 
 def _public_parameters(parameters: griffe.Parameters) -> list[griffe.Parameter]:
-    return [each for each in parameters if each.name not in ("self", "cls") and not each.name.startswith("_")]
+    return [
+        parameter
+        for parameter in parameters
+        if parameter.name not in ("self", "cls") and not parameter.name.startswith("_")
+    ]
 
 
 def _parameter_list(parameters: list[griffe.Parameter]) -> str:

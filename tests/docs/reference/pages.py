@@ -53,7 +53,7 @@ def _title_of(page: str, anchor: str | None) -> str:
     """Return the heading that a path in a docstring refers to."""
     generated = [heading for file, heading in _headings().values() if file == page]
     if generated:
-        (outline,) = [each for each in PAGES if each.file == page]
+        (outline,) = [listed for listed in PAGES if listed.file == page]
         headings = [outline.title, *outline.tasks, *generated]
     else:
         prose = re.sub(r"^```.*?^```$", "", (ROOT / "docs" / page).read_text("utf-8"), flags=re.M | re.S)
