@@ -44,7 +44,7 @@ MAX_COUNTER = 2**48 - 1
 """The largest incarnation, epoch or clock (about 2.8e14). Counters do not wrap."""
 MAX_CAPABILITIES = 512
 """Maximum encoded size of capabilities, so that a record with two 255-byte names fits in one datagram."""
-PROTOCOLS = 0x1B
+PROTOCOLS = 0x1C
 """Supported protocol versions: the minimum in the high nibble, and the maximum in the low nibble."""
 REGISTER_CACHE = 16_384
 """Size of the cache of decoded registers, which lets all nodes in a process share the same objects."""
