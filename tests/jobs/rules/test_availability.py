@@ -5,7 +5,7 @@
 
 import pytest
 
-from sims.jobs import Case, Fault, Majority, Work, check
+from sims.jobs import Case, Fault, Majority, Work, breaks, check
 from sims.jobs.plain.cases import LONG_FAULT, SCENARIOS, draw
 
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("untraced")]
@@ -54,6 +54,18 @@ CASES = {
 @pytest.mark.parametrize("name", CASES)
 def test_bounds_hold(name):
     check(CASES[name])
+
+
+@pytest.mark.stored_output
+@pytest.mark.xfail(
+    reason="the idle bound omits the backoff: a shard waits out 16 s of it on one member, "
+    "because the others, which could start it sooner, have a penalty too and already hold their shares",
+    raises=AssertionError,
+)
+def test_idle_bound_holds_after_all_members_have_raised():
+    faults = tuple(Fault("raise", host, down=25) for host in "abc")
+    case = Case(jobs=(Work("0", 12),), faults=faults, limits=dict.fromkeys("abc", 6), seed=3)
+    assert not breaks(case, "idle")
 
 
 @pytest.mark.parametrize("lifetime", [4.0, 4.5, 5.0, 5.5, 6.0, 6.5, 7.0, 7.5])
