@@ -122,9 +122,10 @@ class ServerMember:
 
 def _check_room_for_drain(capabilities: dict[str, Any]) -> None:
     """Raise `LimitExceeded` unless a drain can be published, whichever port the server may yet get."""
+    marked = _marked(capabilities, is_draining=True)
+    encode_capabilities(marked)  # a running server publishes even an invalid port as it is
     if port_of(capabilities) is None:
-        capabilities = capabilities | {"port": MAX_PORT}
-    encode_capabilities(_marked(capabilities, is_draining=True))
+        encode_capabilities(marked | {"port": MAX_PORT})
 
 
 def _marked(capabilities: dict[str, Any], *, is_draining: bool) -> dict[str, Any]:

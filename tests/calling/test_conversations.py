@@ -438,6 +438,19 @@ async def test_drain_that_cannot_be_announced_is_reported_and_still_waits(world,
     assert "cannot announce its stop: capabilities" in caplog.text
 
 
+@pytest.mark.parametrize(
+    ("port", "error"),
+    [(object(), InvalidValue), ("x" * MAX_CAPABILITIES, LimitExceeded)],
+    ids=["type", "size"],
+)
+def test_update_with_a_port_that_cannot_be_published_changes_nothing(port, error):
+    server = Server(config_of(make_app()), get_coordinator("gossip://", "a"), GROUP, load=1)
+    server.finish_conversations(timeout=60)
+    with pytest.raises(error):
+        server.update(port=port, load=2)
+    assert server.capabilities == {"load": 1}
+
+
 def test_invalid_arguments_are_refused_and_room_is_kept_for_the_capability():
     server = Server(config_of(make_app()), get_coordinator("gossip://", "a"), GROUP)
     with pytest.raises(InvalidValue, match="'is_done' must be a function"):
