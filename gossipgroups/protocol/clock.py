@@ -47,6 +47,10 @@ class StallClock:
         self.now = max(self.now, now - self._stalled)
         return late
 
+    def to_caller_time(self, time: float) -> float:
+        """Return the caller time that is as far from `read_at` as node time `time` is from `now`."""
+        return time + self._stalled
+
     def await_until(self, due: float, slack: float = 0.0) -> float:
         """Convert node time `due`, which may be infinite, to the caller time at which to wake up.
 

@@ -119,6 +119,16 @@ def cluster_with(rings, releases=None):
     return cluster
 
 
+def stall_asker(cluster, times):
+    """Pause the host "asker" briefly, so that its node's clock falls behind that of its requests."""
+    process = cluster.running["asker"].process
+    for _ in range(times):
+        cluster.simulation.pause(process)
+        cluster.sleep(1.5)
+        cluster.simulation.resume(process)
+        cluster.sleep(10)
+
+
 def outcomes_within(cluster, seconds):
     """Ask the group from the host "asker", and return the outcomes after this time."""
     asker, member = cluster.running["asker"], cluster.running["member"]
@@ -148,18 +158,22 @@ def test_outcome_follows_the_keys_of_the_member_rather_than_its_register(before,
     assert outcomes_within(cluster, PROMPTLY) == [b"reply"]
 
 
+@pytest.mark.parametrize("stalls", [0, 5])
 @pytest.mark.parametrize(("first", "last"), [("asker", "member"), ("member", "asker")])
-def test_request_waits_for_a_node_that_reads_the_key_file_later(first, last):
+def test_request_waits_for_a_node_that_reads_the_key_file_later(first, last, stalls):
     cluster = cluster_with({"relay": "on", "asker": "o", "member": "o"})
+    stall_asker(cluster, stalls)
     cluster.reload(first, "n")
     cluster.simulation.after(KEY_FILE_SECONDS, cluster.reload, last, "n")
     assert cluster.wait_for(lambda: cluster.running["asker"].node.key_choice.cut_off, 1)
     assert outcomes_within(cluster, KEY_FILE_SECONDS + PROMPTLY) == [b"reply"]
 
 
+@pytest.mark.parametrize("stalls", [0, 5])
 @pytest.mark.parametrize(("both", "theirs"), [("on", "o"), ("pn", "-")])
-def test_refusals_are_prompt_once_the_member_has_had_time_to_read_the_key_file(both, theirs):
+def test_refusals_are_prompt_once_the_member_has_had_time_to_read_the_key_file(both, theirs, stalls):
     cluster = cluster_with({"relay": both, "asker": both, "member": theirs})
+    stall_asker(cluster, stalls)
     cluster.reload("asker", "n")
     assert outcomes_within(cluster, KEY_GRACE + PROMPTLY) == ["unsupported"]
     cluster.reload("asker", "nx")
