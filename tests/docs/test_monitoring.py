@@ -18,6 +18,7 @@ import pytest
 
 import gossipgroups as gg
 from gossipgroups.web import CoordinatorCollector
+from tests.docs.test_pages import blocks_of
 
 ROOT = Path(__file__).parents[2]
 ALERTS = ROOT / "docs" / "monitoring" / "alerts.yml"
@@ -248,6 +249,18 @@ def test_panel_of_drops_omits_series_at_zero(tmp_path):
     name = 'gossipgroups_dropped_datagrams_total{{job="prod", instance="a", reason="{}"}}'.format
     series = {name("forged"): "0+60x9", name("sealed"): "0x9", name("version"): "7x9"}
     run_scenario(tmp_path, series, [(query, 9, {'{instance="a", reason="forged"}': 1})], rules=())
+
+
+@pytest.mark.parametrize(
+    ("running", "firing"),
+    [("64x9", {}), ("64x3 60x5", {"{}": 60}), ("64x3 stale", {"{}": 0})],
+    ids=["all shards run", "some are idle", "no process is left"],
+)
+def test_query_for_missing_shards_ignores_other_clusters(running, firing, tmp_path):
+    (query,) = (block.code for block in blocks_of(ROOT / "docs/monitoring.md") if "vector(0)" in block.code)
+    name = 'gossipgroups_group_shards{{job="{}", instance="a", group="workers", state="running"}}'.format
+    series = {name("prod"): running, name("staging"): "64x9"}
+    run_scenario(tmp_path, series, [(query, 9, firing)], rules=())
 
 
 def test_dashboard_queries_are_valid_promql(tmp_path: Path) -> None:
