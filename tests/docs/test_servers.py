@@ -63,17 +63,19 @@ def test_notebook_cell_can_run_again():
     assert coordinators[-1].phase == "stopped"
 
 
-def test_server_rejoins_after_a_hang_but_not_after_its_stop():
+@pytest.mark.parametrize("member_id", [None, "hosted"])
+def test_server_rejoins_after_a_hang_but_not_after_its_stop(member_id):
     exec(LISTINGS["# lease.py"], listing := {})  # noqa: S102 - our own manual
 
     async def main():
         coordinator = get_coordinator(f"gossip:///hang-{uuid.uuid4().hex}", "worker", lease=2)
         config = uvicorn.Config(Starlette(), host="127.0.0.1", port=0, log_config=None)
-        server, events = Server(config, coordinator, "agents"), asyncio.Queue()
+        server, events = Server(config, coordinator, "agents", member_id=member_id), asyncio.Queue()
         coordinator.watch_group("agents", events.put_nowait)
         async with asyncio.timeout(LIMIT), coordinator:
             async with server.in_lifespan():
-                renewing = asyncio.create_task(listing["stay_member"](coordinator, server, "agents"))
+                staying = listing["stay_member"](coordinator, server, "agents", member_id)
+                renewing = asyncio.create_task(staying)
                 await asyncio.sleep(0)  # lets that task add its watch
                 joined = await events.get()
                 while coordinator.stats()["members"]["agents"]:
