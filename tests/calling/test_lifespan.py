@@ -99,7 +99,7 @@ async def test_worker_exits_although_an_event_stream_is_open_on_its_own_port(wor
             if stop == "signal":
                 signal.raise_signal(signal.SIGTERM)
             else:
-                worker.host.should_exit = True  # as at its limit of requests
+                worker.host.should_exit = True
             await asyncio.wait([running], timeout=5)
             return list(worker.stages)
 
