@@ -6,6 +6,7 @@ import errno
 import json
 import logging
 import os
+import shutil
 import signal
 import socket
 import stat
@@ -583,6 +584,35 @@ async def test_node_is_found_at_once_after_a_login(logged_out):
         logged_out.mkdir(mode=0o700)
         found, _ = await trio.to_thread.run_sync(find_nodes)
         assert [(local_node.name, local_node.path) for local_node in found] == [("one", displaced)]
+
+
+@pytest.mark.parametrize("starts_logged_in", [False, True])
+def test_logins_and_logouts_do_not_change_which_commands_find_a_socket(
+    logged_out, monkeypatch, starts_logged_in
+):
+    def is_found_with(runtime):
+        with monkeypatch.context() as patch:
+            patch.setenv("XDG_RUNTIME_DIR", runtime)
+            return bool(list_sockets())
+
+    if starts_logged_in:
+        logged_out.mkdir(mode=0o700)
+    current = LocalSocket()
+    current.open()
+    try:
+        for _ in range(5):
+            assert is_found_with(str(logged_out))
+            assert is_found_with("") == is_found_with("/nonexistent") == (not starts_logged_in)
+            if logged_out.exists():
+                shutil.rmtree(logged_out)
+            else:
+                logged_out.mkdir(mode=0o700)
+            if not current.touch():
+                current.close()
+                current = current.make_replacement()
+                current.open()
+    finally:
+        current.close()
 
 
 @pytest.mark.parametrize("fault", ["writable by others", "symbolic link"])

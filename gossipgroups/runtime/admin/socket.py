@@ -3,10 +3,16 @@
 Each process has one socket, `<process id>-<random>.sock`. Other users cannot connect, because its mode is set
 to 0600 before it listens and only its owner can write to the directory.
 
-While `XDG_RUNTIME_DIR` is unusable, as after a logout, the socket is *displaced* to the temporary directory.
-A command such as `ssh HOST gossipgroups nodes` runs before the socket can move back, so commands look there
-too. They take only the sockets that were displaced from their own `XDG_RUNTIME_DIR`, because users set that
+While `XDG_RUNTIME_DIR` is unusable, the socket is *displaced* to the temporary directory. Commands look there
+too, but take only the sockets that were displaced from their own `XDG_RUNTIME_DIR`, because users set that
 variable to keep clusters apart. The first half of `<random>` is then a checksum of the variable.
+
+Commands without the variable, such as those of cron jobs, take every `.sock` in the temporary directory. A
+logout or a login must not change which nodes they find:
+
+- A socket that began in the temporary directory stays there.
+- A socket that a logout has driven there is a *guest*. Its name ends in `.guest`, and it moves back after
+  the next login.
 
 These functions perform disk I/O, so call them from worker threads.
 """
@@ -44,18 +50,19 @@ VERSION = 1
 MAX_PATH_BYTES = 103
 """Portable limit on a socket path, in bytes. Linux allows 107, and other systems 103."""
 BACKLOG = 16
-_NAME = re.compile(r"(?P<pid>[0-9]{1,10})-(?P<token>[0-9a-f]{8})\.sock")
+_NAME = re.compile(r"(?P<pid>[0-9]{1,10})-(?P<token>[0-9a-f]{8})\.(sock|guest)")
 
 
 class LocalSocket:
     """This process's listening socket. Thread-safe; cannot be reopened once closed."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, has_used_runtime_directory: bool = False) -> None:
         self.listener: socket.socket | None = None
         """Set while the socket is open."""
         self._path: Path | None = None
-        self._awaits_runtime_directory = False
-        """Whether the socket is in the temporary directory only because `XDG_RUNTIME_DIR` was unusable."""
+        self._has_used_runtime_directory = has_used_runtime_directory
+        """Whether this socket, or one that it replaces, was opened without being displaced."""
+        self._is_guest = False
         self._is_closed = False
         # Worker threads outlive cancellation. The lock stops a late `open` from undoing `close`.
         self._lock = native("_thread").allocate_lock()
@@ -68,13 +75,12 @@ class LocalSocket:
             # Another coordinator may have started opening the socket and then stopped.
             if self._is_closed or self.listener is not None:
                 return
-            self._awaits_runtime_directory = bool(find_runtime_fault())
+            is_displaced = bool(find_runtime_fault())
+            self._is_guest = is_displaced and self._has_used_runtime_directory
             directory = make_directory()
             _clean(directory)
-            token = secrets.token_hex(4)
-            if self._awaits_runtime_directory:
-                token = _mark_of_displaced() + secrets.token_hex(2)
-            name = f"{os.getpid()}-{token}.sock"
+            token = _mark_of_displaced() + secrets.token_hex(2) if is_displaced else secrets.token_hex(4)
+            name = f"{os.getpid()}-{token}.{'guest' if self._is_guest else 'sock'}"
             self._path = directory / f"{UNFINISHED}{name}"
             listener = native_socket(socket.AF_UNIX, socket.SOCK_STREAM)
             close_in_child(listener)
@@ -90,15 +96,21 @@ class LocalSocket:
                 self._remove()
                 raise
             self.listener = listener
+            if not is_displaced:
+                self._has_used_runtime_directory = True
+
+    def make_replacement(self) -> LocalSocket:
+        """Return a socket, not yet open, that the same commands will find."""
+        return LocalSocket(has_used_runtime_directory=self._has_used_runtime_directory)
 
     def touch(self) -> bool:
         """Return whether commands can still find the open socket, and keep its file from looking unused.
 
-        A logout removes `XDG_RUNTIME_DIR` and a login restores it, so the socket may have to move back. It
+        A logout removes `XDG_RUNTIME_DIR` and a login restores it, so a guest may have to move back. A socket
         does not follow the process's own changes of user or environment, of which commands know nothing.
         """
         path = self._path
-        if path is None or (self._awaits_runtime_directory and not find_runtime_fault()):
+        if path is None or (self._is_guest and not find_runtime_fault()):
             return False
         try:
             if not stat.S_ISSOCK(os.lstat(path).st_mode):
@@ -131,7 +143,8 @@ def list_sockets() -> dict[Path, int]:
     if hasattr(socket, "AF_UNIX"):
         # Our own nodes never listen in a directory that is missing or unsafe.
         with contextlib.suppress(OSError):
-            found |= _sockets_in(trusted_directory())
+            own = _sockets_in(trusted_directory())
+            found |= {path: pid for path, pid in own.items() if path.suffix == ".sock"}
         with contextlib.suppress(OSError):
             found |= _sockets_in(require_private(fallback_directory()), _mark_of_displaced())
     return found
