@@ -676,6 +676,15 @@ def test_socket_stays_where_it_is_if_the_process_changes_its_own(monkeypatch, ch
     assert is_kept
 
 
+@pytest.mark.skipif(not hasattr(os, "geteuid") or os.geteuid() != 0, reason="chroot requires root")
+def test_socket_is_kept_after_a_chroot(tmp_path):
+    result = run_code(
+        "import os; from gossipgroups.runtime.admin.socket import LocalSocket\n"
+        f"opened = LocalSocket(); opened.open(); os.chroot({str(tmp_path)!r}); print(opened.touch())"
+    )
+    assert result.stdout == "True\n", result.stderr
+
+
 @pytest.mark.parametrize("fault", ["unsafe directory", "error that names the file"])
 async def test_lasting_obstacle_is_logged_once_and_outlived(
     frequent_checks, monkeypatch, caplog, home, fault

@@ -63,6 +63,8 @@ class LocalSocket:
         self._has_used_runtime_directory = has_used_runtime_directory
         """Whether this socket, or one that it replaces, was opened without being displaced."""
         self._is_guest = False
+        self._root: os.stat_result | None = None
+        """The process's root directory, from which `_path` leads to the socket."""
         self._is_closed = False
         # Worker threads outlive cancellation. The lock stops a late `open` from undoing `close`.
         self._lock = native("_thread").allocate_lock()
@@ -81,6 +83,7 @@ class LocalSocket:
             _clean(directory)
             token = _mark_of_displaced() + secrets.token_hex(2) if is_displaced else secrets.token_hex(4)
             name = f"{os.getpid()}-{token}.{'guest' if self._is_guest else 'sock'}"
+            self._root = os.stat("/")
             self._path = directory / f"{UNFINISHED}{name}"
             listener = native_socket(socket.AF_UNIX, socket.SOCK_STREAM)
             close_in_child(listener)
@@ -107,10 +110,15 @@ class LocalSocket:
         """Return whether commands can still find the open socket, and keep its file from looking unused.
 
         A logout removes `XDG_RUNTIME_DIR` and a login restores it, so a guest may have to move back. A socket
-        does not follow the process's own changes of user or environment, of which commands know nothing.
+        does not follow the process's own changes of user, root directory or environment, of which commands
+        know nothing.
         """
-        path = self._path
-        if path is None or (self._is_guest and not find_runtime_fault()):
+        path, root = self._path, self._root
+        if path is None or root is None:
+            return False
+        if not os.path.samestat(root, os.stat("/")):
+            return True  # after a chroot, the process cannot see the file, but still serves it
+        if self._is_guest and not find_runtime_fault():
             return False
         try:
             if not stat.S_ISSOCK(os.lstat(path).st_mode):
