@@ -10,7 +10,7 @@ variable to keep clusters apart. The first half of `<random>` is then a checksum
 Commands without the variable, such as those of cron jobs, take every `.sock` in the temporary directory. A
 logout or a login must not change which nodes they find:
 
-- A socket that began in the temporary directory stays there.
+- A socket that began in the temporary directory stays there, unless its file is removed.
 - A socket that a logout has driven there is a *guest*. Its name ends in `.guest`, and it moves back after
   the next login.
 
@@ -103,7 +103,7 @@ class LocalSocket:
                 self._has_used_runtime_directory = True
 
     def make_replacement(self) -> LocalSocket:
-        """Return a socket, not yet open, that the same commands will find."""
+        """Return a socket, not yet open, to take this one's place."""
         return LocalSocket(has_used_runtime_directory=self._has_used_runtime_directory)
 
     def touch(self) -> bool:
