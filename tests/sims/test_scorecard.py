@@ -467,3 +467,14 @@ def test_release_reproduces_its_baseline(release, commit, cluster):
         for figure, values in baseline[row].items():
             played = scores[row][figure]
             assert played == values[: len(played)], (row, figure)
+
+
+@pytest.mark.long
+@pytest.mark.stored_output
+@pytest.mark.xfail(
+    reason="only a cookie for the first transmission repeats a request at once. If that cookie is lost, the "
+    "next one costs a whole backoff, and with `wan` a single further loss exhausts the default timeout",
+    raises=AssertionError,
+)
+def test_first_request_of_a_new_node_survives_two_lost_datagrams():
+    assert not [error for meter in play(CLUSTERS["wan24"], seed=2) for error in meter.errors]
