@@ -241,6 +241,47 @@ def test_error_does_not_call_a_living_member_dead_if_another_on_its_port_is(coor
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("http", [httpx, httpx2])
+def test_connection_that_opens_after_a_death_fails_no_post(coordinator, http):
+    """After an outage, a thread's connection can open although its attempt has already been given up."""
+    is_connecting, may_connect = threading.Event(), threading.Event()
+
+    def delay_connection(event, _info):
+        if event == "connection.connect_tcp.started":
+            is_connecting.set()
+            may_connect.wait(LIMIT)
+
+    def accept():
+        """Return the next connection, and the start of its request."""
+        peer = closing.enter_context(listener.accept()[0])
+        peer.settimeout(LIMIT)
+        return peer, peer.recv(4096)
+
+    with (
+        socket.create_server(("127.0.0.1", 0)) as listener,
+        member_for(listener, coordinator) as process,
+        ThreadPoolExecutor() as threads,
+        http.Client(transport=GroupTransport(coordinator, GROUP), timeout=LIMIT) as client,
+        ExitStack() as closing,
+    ):
+        listener.settimeout(LIMIT)
+        delayed = threads.submit(client.post, "http://agents", extensions={"trace": delay_connection})
+        assert is_connecting.wait(LIMIT)
+        process.kill()
+        wait_until(lambda: "a" not in coordinator.get_members(GROUP).get(LIMIT))
+        # As after a return, the address serves again, and a new call is open there.
+        coordinator.join_group(GROUP, {"port": listener.getsockname()[1]}).get(LIMIT)
+        newer = threads.submit(client.post, "http://agents")
+        newer_peer, _ = accept()
+        may_connect.set()
+        _, sent_to_dead_member = accept()
+        assert sent_to_dead_member == b""
+        for peer in (newer_peer, accept()[0]):
+            peer.sendall(b"HTTP/1.1 204 No Content\r\n\r\n")
+        assert [call.result(LIMIT).extensions["member_id"] for call in (delayed, newer)] == ["client"] * 2
+
+
+@pytest.mark.long
 def test_get_that_times_out_on_a_dead_member_is_repeated_in_a_thread(coordinator):
     def handle(request):
         if request.extensions["member_id"] != "a":
