@@ -74,6 +74,9 @@ def test_outages_and_pauses_lose_no_call_and_no_stream(fleet):
         with fleet.cut_off(fleet.far, is_frozen=faults % 2 == 1):
             time.sleep(OUTAGE_SECONDS)
         fleet.wait_until_serving(victim)
+        # TCP doubles its delays, so it may resend only as long after an outage as the outage has lasted.
+        # A fault within that time would prolong the last one for such a connection.
+        time.sleep(OUTAGE_SECONDS)
         faults += 1
         if any(death["index"] > since for death in fleet.journal.read("death")):
             evictions += 1
