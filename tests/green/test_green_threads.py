@@ -51,6 +51,61 @@ def test_application_code_runs_in_green_threads(run, patch, before):
     run(patch, program, before=before)
 
 
+no_own_watcher = pytest.mark.xfail(strict=True, reason="gevent's CFFI loops need run_callback_threadsafe")
+
+
+@pytest.mark.parametrize("loop", ["libev-cext", pytest.param("libev-cffi", marks=no_own_watcher)])
+def test_native_thread_does_not_change_gevents_count_of_watchers(run, monkeypatch, loop):
+    """The hub changes the count without the GIL. After a lost update, waits raise `LoopExit` for good."""
+    monkeypatch.setenv("GEVENT_LOOP", loop)
+    program = """
+        from gevent import get_hub
+        from gossipgroups.green_threads import NativeThread, threading_hub
+
+        def call():
+            hub.spawn(received.append, "call")
+            counts.append(loop.activecnt)
+
+        hub, loop, received = threading_hub(), get_hub().loop, []
+        counts = [loop.activecnt]
+        NativeThread(call, "caller").start()
+        while len(counts) < 2:
+            block_hub(0.01)
+        assert counts[0] == counts[1], counts
+        until(lambda: received)
+    """
+    run("gevent", program)
+
+
+@pytest.mark.parametrize("loop", ["libev-cext", "libev-cffi"])
+def test_native_thread_reaches_gevent_after_ctrl_c_has_interrupted_the_hub(run, monkeypatch, loop):
+    monkeypatch.setenv("GEVENT_LOOP", loop)
+    program = """
+        from contextlib import suppress
+        from gevent import get_hub
+        from gossipgroups.green_threads import NativeThread, threading_hub
+
+        def interrupt(frame, event, _argument):  # Python removes a trace function that raises
+            if frame.f_code.co_name in ("run_callback", "_run_calls"):
+                raise KeyboardInterrupt
+
+        def call(word):
+            NativeThread(lambda: hub.spawn(received.append, word), "caller").start()
+
+        get_hub().exception_stream = None
+        hub, received = threading_hub(), []
+        with suppress(KeyboardInterrupt):
+            sys.settrace(interrupt)
+            call("interrupted")
+            sleep(30)
+            sys.exit("nothing was interrupted")
+        sleep(0.01)  # the hub finishes handling the error
+        call("later")
+        until(lambda: "later" in received)
+    """
+    run("gevent", program)
+
+
 @green_threads
 def test_wait_runs_the_handler_of_a_signal_that_a_native_thread_received(run, patch):
     program = """
