@@ -372,10 +372,17 @@ def test_invalid_argument_is_named(options):
 
 
 def test_transport_of_the_wrong_kind_names_the_right_one():
-    client = httpx2.Client(transport=AsyncGroupTransport(get_coordinator(URL), GROUP))
-    for use in (client.__enter__, lambda: client.get("http://agents")):
+    """From 2.18.5, httpx2 enters a transport with an `ExitStack`, which raises Python's own `TypeError`."""
+    transport = AsyncGroupTransport(get_coordinator(URL), GROUP)
+    for use in (
+        httpx.Client(transport=transport).__enter__,
+        lambda: httpx.Client(transport=transport).get("http://agents"),
+        lambda: httpx2.Client(transport=transport).get("http://agents"),
+    ):
         with pytest.raises(AttributeError, match="give a Client a GroupTransport"):
             use()
+    with pytest.raises((AttributeError, TypeError), match="AsyncGroupTransport"):
+        httpx2.Client(transport=transport).__enter__()
 
 
 def test_inner_transport_of_the_other_package_is_refused(coordinator):

@@ -24,6 +24,9 @@ SKIPPED = {
     "it pins a corrected result: the reconnections of `Clients` counted as calls": (
         "calling/test_counts.py::test_connection_that_cannot_be_opened_counts_as_an_outage",
     ),
+    "it pins an error that httpx2 2.18.5 replaces with its own, also with the last release": (
+        "calling/test_real_sockets.py::test_transport_of_the_wrong_kind_names_the_right_one",
+    ),
 }
 """The skipped tests by reason, such as `{"it disables a private method": ("api/test_x.py::test_y",)}`.
 
