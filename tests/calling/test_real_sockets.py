@@ -12,6 +12,7 @@ from http.client import parse_headers
 import httpx
 import httpx2
 import pytest
+from packaging.version import Version
 
 from gossipgroups import InvalidValue, get_coordinator
 from gossipgroups.calling import AsyncGroupTransport, GroupTransport, Server
@@ -371,18 +372,21 @@ def test_invalid_argument_is_named(options):
         AsyncGroupTransport(**{"coordinator": get_coordinator(URL), "group": GROUP, **options})
 
 
-def test_transport_of_the_wrong_kind_names_the_right_one():
-    """From 2.18.5, httpx2 enters a transport with an `ExitStack`, which raises Python's own `TypeError`."""
-    transport = AsyncGroupTransport(get_coordinator(URL), GROUP)
-    for use in (
-        httpx.Client(transport=transport).__enter__,
-        lambda: httpx.Client(transport=transport).get("http://agents"),
-        lambda: httpx2.Client(transport=transport).get("http://agents"),
-    ):
-        with pytest.raises(AttributeError, match="give a Client a GroupTransport"):
-            use()
-    with pytest.raises((AttributeError, TypeError), match="AsyncGroupTransport"):
-        httpx2.Client(transport=transport).__enter__()
+@pytest.mark.parametrize("package", [httpx, httpx2], ids=["httpx", "httpx2"])
+def test_transport_of_the_wrong_kind_names_the_right_one(package):
+    client = package.Client(transport=AsyncGroupTransport(get_coordinator(URL), GROUP))
+    advice = "give a Client a GroupTransport"
+    with pytest.raises(AttributeError, match=advice):
+        client.get("http://agents")
+
+    # An `ExitStack` looks for `__enter__` on the class, so the transport has no chance to give advice.
+    enters_with_exit_stack = package is httpx2 and Version(httpx2.__version__) >= Version("2.18.5")
+    if enters_with_exit_stack:
+        refusal = pytest.raises(TypeError, match="AsyncGroupTransport' object does not support the context")
+    else:
+        refusal = pytest.raises(AttributeError, match=advice)
+    with refusal:
+        package.Client(transport=AsyncGroupTransport(get_coordinator(URL), GROUP)).__enter__()
 
 
 def test_inner_transport_of_the_other_package_is_refused(coordinator):
