@@ -282,12 +282,16 @@ def test_django_runserver(site):
 def test_flask_reloader(site):
     needs("flask")
     site.start(f"flask run --debug --port {site.port}", ["background.py", "app.py"], workers=1)
+    # A worker joins while it loads the application, so wait until it serves before ending it. Earlier,
+    # SIGTERM has no handler yet, or Werkzeug closes the socket under its own thread and prints a traceback.
+    site.request()
 
     def edit():  # as for Django
         site.wait(lambda: "reloading" in site.log or (site.directory / "reminders.py").touch())
 
     site.replace_workers(edit)
     assert site.server.pid not in site.joined
+    site.request()
     site.shut_down_and_check(site.owner)
 
 
