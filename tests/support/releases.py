@@ -43,6 +43,8 @@ COMMITS = (
     "9a24505c",
 )
 """The released commits, oldest first: 0.1.0 to 0.10.0."""
+LAST_RELEASE = "962a4ab7"
+"""The commit of 0.11.0."""
 SINCE_0_3 = COMMITS[2:]
 """Those that have `ask`, `run_shards`, `Majority` and scenario files."""
 SINCE_0_4 = COMMITS[3:]
