@@ -36,7 +36,7 @@ from sims.scorecard.scores import (
 from sims.scorecard.shift import deviations, standard_score
 from sims.scorecard.verdicts import find_differences, find_missing_rows
 from sims.scorecard.world import GROUP, TOPIC, Setup
-from tests.support.releases import COMMITS, SINCE_0_4, Release
+from tests.support.releases import LAST_RELEASE, Release
 
 STORED = load_baselines()
 NEWEST = newest_release(STORED)
@@ -49,7 +49,7 @@ REASON = (
 @cache
 def retired(name):
     """Return a baseline from git. Those of 0.5.0 and 0.8.0 have real regressions for the verdicts to find."""
-    Release.from_git(COMMITS[-1])  # skips without git history
+    Release.from_git(LAST_RELEASE)  # skips without git history
     scores, _reasons = load_retired(name)
     return scores
 
@@ -80,7 +80,7 @@ def count_plays(name, row):
 
 
 def test_anchor_and_last_release_have_every_row():
-    assert [name for name in STORED if name not in CLUSTERS] == [ANCHOR, f"0.{len(COMMITS)}.0"]
+    assert [name for name in STORED if name not in CLUSTERS] == [ANCHOR, "0.11.0"]
     assert STORED.keys() & CLUSTERS.keys() == {name for name in CLUSTERS if ANCHOR in CLUSTERS[name].too_old}
     for release, baseline in STORED.items():
         assert baseline.keys() == {row for name in clusters_in(release) for row in rows_of(name)}
@@ -295,10 +295,11 @@ def test_command_compares_with_all_baselines_by_default(run_of_0_5):
 
 
 @pytest.mark.parametrize("name", ["0.4.0", "0.5.0", "0.6.0", "0.8.0", "0.9.0", "hosted5"])
-def test_retired_baseline_still_excuses_its_accepted_losses(name):
+def test_retired_baseline_still_excuses_its_accepted_losses(name, tmp_path):
     """Release 0.10.0 passed against each of them, with the reasons of that time."""
     assert retired(name)
-    run = BASELINES / "0.10.0.json"
+    run = tmp_path / "run.json"
+    save_scores(retired("0.10.0"), run)
     result = invoke("--load", run, "--against", name)
     assert result.exit_code == 0
     assert f"rows against {name}: 0 worse without a reason" in result.output
@@ -456,7 +457,7 @@ def test_ack_timeout_has_settled_before_the_uploads(monkeypatch):
 @pytest.mark.harness
 @pytest.mark.parametrize(
     ("release", "commit", "cluster"),
-    [("0.4.0", SINCE_0_4[0], "routed6"), (ANCHOR, "997d9da", "faults3"), (NEWEST, COMMITS[-1], "job6")],
+    [("0.4.0", "fbb1805", "routed6"), (ANCHOR, "997d9da", "faults3"), (NEWEST, LAST_RELEASE, "job6")],
 )
 def test_release_reproduces_its_baseline(release, commit, cluster):
     """Fails if the scorecard uses a newer API, or if its application has changed since the recording."""
