@@ -26,8 +26,8 @@ MAX_CLEANUP = 0.3
 
 APIS = "trio", "asyncio", "threads"
 GRACEFUL_FAULTS = "terminate", "drain", "surge"
-OLD_RELEASE = "9a24505c"
-"""0.10.0, which half of the workers of a mixed history run."""
+OLD_RELEASE = "962a4ab7"
+"""0.11.0, which half of the workers of a mixed history run."""
 
 CALM_FILE = "calm"
 """Once this file exists in a history's folder, the workers stop changing their memberships."""
@@ -64,10 +64,10 @@ class Settings:
     """The longest time that a shard normally takes to load."""
     pace: float = 0.5
     """The typical time between a worker's changes to one group, and between its requests to one job."""
-    version: int = 7
+    version: int = 8
     """The version of the workload. In 1, which 0.6.0 ran, there are no directories, and old workers have no
     `Share`. Hosted members came with 3. Old workers have both since 4. They run 0.8.0 in 5, 0.9.0 in 6,
-    and 0.10.0 in 7."""
+    0.10.0 in 7, and 0.11.0 in 8."""
 
     @property
     def max_callers(self) -> int:

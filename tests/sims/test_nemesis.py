@@ -413,7 +413,7 @@ def test_short_history_holds(tmp_path):
     assert verdict.history.lines["block"]
 
 
-@pytest.mark.parametrize(("is_old", "version"), [(False, 4), (True, 4), (True, 5), (True, 6), (True, 7)])
+@pytest.mark.parametrize(("is_old", "version"), [(False, 4), (True, 4), (True, 5), (True, 7), (True, 8)])
 @pytest.mark.parametrize("event", ["NodeJoined", "NodeSuspected"])
 def test_only_an_old_release_may_report_that_a_suspect_left(is_old, version, event):
     def edit(script):
