@@ -1,10 +1,10 @@
-"""Programs written to the released Python API must keep working.
+"""Programs written to the last release's public API must keep working, unless `breaks.py` lists the change.
 
-griffe reads the source of each released commit and of this one, without importing either. It finds names
-and base classes that were removed, and arguments that were removed, renamed, moved or made required. New
-names, new optional arguments, other defaults and other internal base classes are allowed.
+griffe reads the source of that release and of the checkout, without importing either. It finds names and base
+classes that were removed, and arguments that were removed, renamed, moved or made required. New names, new
+optional arguments, other defaults and other internal base classes are allowed.
 
-Released commits are extracted from git. If one is missing, the tests are skipped, or fail when
+The release is extracted from git. If it is missing, the tests are skipped, or fail when
 GOSSIPGROUPS_RELEASED=required.
 """
 
@@ -18,57 +18,23 @@ from pathlib import Path
 import griffe
 import pytest
 
-from tests.support.releases import COMMITS, Release
+from tests.compat.breaks import BREAKS
+from tests.compat.public import NAMES, PACKAGES
+from tests.support.releases import LAST_RELEASE, Release
 
 ROOT = Path(__file__).parents[2]
 
-PACKAGES = (
-    "gossipgroups",
-    "gossipgroups.calling",
-    "gossipgroups.jobs",
-    "gossipgroups.plan",
-    "gossipgroups.testing",
-    "gossipgroups.tooz",
-    "gossipgroups.web",
-    "sims.engine",
-)
-"""Packages whose entire `__all__` is public."""
-NAMES = (
-    "gossipgroups.single_jobs.run_in_one",
-    "gossipgroups.testing.rpc.call",
-    "gossipgroups.testing.rpc.call_blocking",
-    "gossipgroups.testing.strategies.PATIENT",
-    "gossipgroups.testing.strategies.schedules",
-    # Documented for custom scenarios in docs/internals/simulation.md.
-    *(
-        f"gossipgroups.protocol.groups.rules.{name}"
-        for name in ("Create", "Delete", "Join", "Leave", "Update")
-    ),
-    "gossipgroups.protocol.registers.encode_capabilities",
-    *(
-        f"gossipgroups.testing.latency.{name}"
-        for name in ("Constant", "Exponential", "LogNormal", "Recorded", "Uniform")
-    ),
-    "gossipgroups.testing.medium.Line",
-    "gossipgroups.testing.medium.Medium",
-    "gossipgroups.protocol.swim.parts.Part",  # the values of `omit=`
-    "gossipgroups.testing.sweep.sweep_on",
-    "sims.sweep.sweep_on",
-)
-"""Further public names."""
-NODE = "gossipgroups.protocol.node.Node"
-RELEASES_THAT_FREEZE_NODE = COMMITS[: COMMITS.index("9a24505c") + 1]
-"""Simulation scripts may use the members that `Node` had up to 0.10.0. Later members are internal."""
 INTERNAL = {
     "gossipgroups.BackgroundJob": ("__init__",),
-    "gossipgroups.BlockingCoordinator": ("__init__", "polled_callbacks"),
+    "gossipgroups.BlockingCoordinator": ("__init__",),
     "gossipgroups.Coordinator": ("__init__", "publish", "ending", "end_streams"),
     "gossipgroups.EventStream": ("__init__", "offer"),
+    "gossipgroups.plan.Plan": ("__init__",),
     "gossipgroups.Request": ("__init__",),
-    "gossipgroups.testing.SimulatedNetwork": ("look_up", "directory", "entropy"),
     "gossipgroups.ViewStream": ("__init__",),
 }
-"""Methods of public classes that only the library itself calls."""
+"""Methods of public classes that only the library itself calls, besides those with `:meta private:`."""
+PICKLING = ("__getstate__", "__reduce__", "__setstate__")
 
 
 @cache
@@ -81,30 +47,25 @@ def load(root: Path) -> griffe.ModulesCollection:
     return loader.modules_collection
 
 
-def existing(source, paths):
-    """Yield the paths that a release has, because earlier releases lack some."""
+def hide_internal_members(source, paths):
+    """Mark the members of these names that the reference does not show."""
     for path in paths:
-        try:
-            source[path]
-        except KeyError:
-            continue
-        yield path
+        for name, found in source[path].all_members.items():
+            member = found.final_target if found.is_alias else found
+            is_hidden = member.docstring is not None and ":meta private:" in member.docstring.value
+            if is_hidden or name in (*PICKLING, *INTERNAL.get(path, ())):
+                member.public = False
 
 
-def find_breakages(
-    old: griffe.ModulesCollection, new: griffe.ModulesCollection, *, freezes_node: bool = True
-) -> list[str]:
+def find_breakages(old: griffe.ModulesCollection, new: griffe.ModulesCollection) -> list[str]:
     """Return one line for each breaking change to the public names of `old`."""
-    names = (NODE, *NAMES) if freezes_node else NAMES
-    for owner in existing(old, INTERNAL):
-        for method in old[owner].all_members.keys() & INTERNAL[owner]:
-            old[owner].all_members[method].final_target.public = False
+    paths = [*(f"{package}.{name}" for package in PACKAGES for name in old[package].exports), *NAMES]
+    # griffe takes a function for the module of the same name that defines it.
+    paths = [f"{path}.{old[path].name}" if old[path].is_module else path for path in paths]
+    hide_internal_members(old, paths)
     # Collect the public names in one module, so that griffe compares nothing else.
     before, after = griffe.Module("before"), griffe.Module("after")
-    exported = [
-        f"{package}.{name}" for package in existing(old, PACKAGES) for name in old[package].exports or ()
-    ]
-    for path in (*exported, *existing(old, names)):
+    for path in paths:
         before.members[path] = griffe.Alias(path, old[path], parent=before)
         before.members[path].public = True
         with suppress(KeyError):  # then griffe reports it as removed
@@ -140,76 +101,61 @@ def public_bases(cls: griffe.Class, public: griffe.Module) -> set[str]:
 
 @pytest.fixture(scope="module")
 def released() -> Path:
-    """The source of the first release, which the tests of `find_breakages` copy and modify."""
-    return Release.from_git(COMMITS[0]).folder
+    """The source of the last release."""
+    return Release.from_git(LAST_RELEASE).folder
 
 
-@pytest.mark.parametrize("commit", COMMITS)
-def test_released_api_has_no_breaking_changes(commit):
-    source = Release.from_git(commit).folder
-    freezes_node = commit in RELEASES_THAT_FREEZE_NODE
-    assert find_breakages(load(source), load(ROOT), freezes_node=freezes_node) == []
+def test_only_the_listed_names_of_the_last_release_break(released):
+    breakages = find_breakages(load(released), load(ROOT))
+    listed = {name for each in BREAKS for name in each.names}
+    assert {line.split("`")[1] for line in breakages} == listed, "\n".join(breakages)
 
 
-def test_all_listed_public_names_exist():
-    listed = (*PACKAGES, *NAMES, NODE)
-    assert tuple(existing(load(ROOT), listed)) == listed
-
-
-def edited(source: Path, copy: Path, *edits: tuple[str, str, str]) -> Path:
-    """Copy the source and apply `(file, old text, new text)` edits."""
-    shutil.copytree(source, copy)
+def breakages_after(tmp_path: Path, *edits: tuple[str, str, str]) -> list[str]:
+    """Compare the checkout with a copy that has these `(file, old text, new text)` edits."""
+    for package in ("gossipgroups", "sims"):
+        shutil.copytree(ROOT / package, tmp_path / package, ignore=shutil.ignore_patterns("__pycache__"))
     for file, old, new in edits:
-        path = copy / "gossipgroups" / file
+        path = tmp_path / "gossipgroups" / file
         text = path.read_text("utf-8")
         assert old in text
         path.write_text(text.replace(old, new), "utf-8")
-    return copy
+    return sorted(find_breakages(load(ROOT), load(tmp_path)))
 
 
-def test_only_removal_of_public_base_classes_is_reported(released: Path, tmp_path: Path) -> None:
-    changed = edited(
-        released,
-        tmp_path / "changed",
-        ("doors/startable.py", "Startable", "Renamed"),
-        ("blocking.py", "Startable", "Renamed"),
+def test_only_removal_of_public_base_classes_is_reported(tmp_path: Path) -> None:
+    assert breakages_after(
+        tmp_path,
+        ("api/lifecycle.py", "Lifecycle", "Renamed"),
+        ("blocking.py", "Lifecycle", "Renamed"),
         ("errors.py", "class KeyNotHeld(GossipError)", "class KeyNotHeld(UnknownKey)"),
         ("errors.py", "class KeyInUse(GossipError)", "class KeyInUse(Exception)"),
-        ("errors.py", "(GossipError, ValueError)", "(GossipError, TypeError)"),
-    )
-    assert sorted(find_breakages(load(released), load(changed))) == [
+        ("errors.py", "class InvalidValue(GossipError, ValueError)", "class InvalidValue(GossipError)"),
+    ) == [
         "- `gossipgroups.InvalidValue`: *Base class was removed*: `ValueError`",
         "- `gossipgroups.KeyInUse`: *Base class was removed*: `gossipgroups.GossipError`",
     ]
 
 
-def test_later_release_freezes_no_member_of_node(released, tmp_path):
-    changed = edited(released, tmp_path / "changed", ("protocol/node.py", "def tick(", "def advance("))
-    assert find_breakages(load(released), load(changed), freezes_node=False) == []
-
-
-def test_breaking_changes_are_detected(released: Path, tmp_path: Path) -> None:
-    changed = edited(
-        released,
-        tmp_path / "changed",
+def test_only_changes_to_public_members_are_reported(tmp_path: Path) -> None:
+    assert breakages_after(
+        tmp_path,
         ("__init__.py", '"KeyFile",', ""),
-        ("__init__.py", "from gossipgroups.discovery.key_source import KeyFile", ""),
+        ("__init__.py", "KeyFile", "RenamedFile"),
         ("config.py", "    fanout: int", "    fan_out: int"),
         ("coordinator.py", "def settle(self, group_id: Name | None = None)", "def settle(self)"),
         ("coordinator.py", "def get_groups(", "def groups("),
-        ("coordinator.py", "def renew_lease(self)", "def renew_lease(self, seconds: float)"),
         ("coordinator.py", "def add_key(self, key: Key)", "def add_key(self, key: Key, use: bool = False)"),
-        ("doors/door.py", "def stats(self)", "def stats(self, since: float)"),
-        ("protocol/node.py", "def tick(self, now: float)", "def tick(self, time: float)"),
-    )
-    assert sorted(find_breakages(load(released), load(changed))) == [
+        ("api/base.py", "def stats(self)", "def stats(self, since: float)"),
+        ("protocol/node.py", "self.state: State", "self.tables: State"),
+        ("protocol/node.py", "def tick(", "def advance("),
+        ("testing/network.py", "async def bind(", "async def open("),
+    ) == [
         "- `Config.__init__(fanout)`: *Parameter was removed*",
         "- `Config.fanout`: *Public object was removed*",
         "- `Coordinator.get_groups`: *Public object was removed*",
-        "- `Coordinator.renew_lease(seconds)`: *Parameter was added as required*",
         "- `Coordinator.settle(group_id)`: *Parameter was removed*",
-        "- `Door.stats(since)`: *Parameter was added as required*",
-        "- `Node.tick(now)`: *Parameter was removed*",
-        "- `Node.tick(time)`: *Parameter was added as required*",
+        "- `CoordinatorBase.stats(since)`: *Parameter was added as required*",
         "- `gossipgroups.KeyFile`: *Public object was removed*",
+        "- `gossipgroups.protocol.node.Node.state`: *Public object was removed*",
     ]

@@ -1,4 +1,4 @@
-"""URL options and environment variables that worked with any release must keep working.
+"""URL options and environment variables that worked with the last release must keep working.
 
 Unknown variables and tooz options are ignored, so a removed one would go unnoticed. Each setting is therefore
 tested with a valid value and with an invalid one, which must be rejected.
@@ -21,9 +21,8 @@ OPTIONS = (
     "preset=wan",
     "join_timeout=0.5",
     "keys=env:CLUSTER_KEY",
-    # Since 1eb9aff.
     *(f"start_alone={value}" for value in ("yes", "no", "true", "false", "on", "off", "1", "0")),
-    # Since 853ebcc: the shared value syntax, and every field of Config.
+    # The shared value syntax, and every field of Config.
     "bind=:7946",
     "preset=WAN",
     "start_alone=Yes",
@@ -61,7 +60,6 @@ OPTIONS = (
     "drain_timeout=10",
     "stall_tolerance=0.05",
     "forget_after=86400",
-    # Since 9a24505c.
     "return_timeout=6",
 )
 TOOZ_URL = "gossip://[::1]:7946,127.0.0.1:7946/blue"
