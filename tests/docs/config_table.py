@@ -5,7 +5,6 @@ from __future__ import annotations
 import ast
 import inspect
 import re
-import runpy
 from dataclasses import fields
 from itertools import pairwise
 from pathlib import Path
@@ -58,7 +57,3 @@ def updated(page: str) -> str:
     """Return the page with a current table and list."""
     before, after = re.split(r"^\| field \|.*\n(?:\|.*\n)+\n(?:[- ] .*\n)+", page, flags=re.M)
     return f"{before}{table()}\n{meanings()}{after}"
-
-
-if __name__ == "__main__":  # released in 0.6.0
-    runpy.run_module("tests.samples", run_name="__main__")

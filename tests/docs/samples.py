@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import runpy
 import subprocess
 import sys
 from pathlib import Path
@@ -44,7 +43,3 @@ def with_failure_report(page: str) -> str:
     report = re.search(r"^AssertionError: .*?^\)\)\)", printed, flags=re.M | re.S)
     assert report, f"the example of {TESTING.name} no longer fails with its schedule:\n{printed}"
     return page.replace(shown, report[0])
-
-
-if __name__ == "__main__":  # released in 0.6.0
-    runpy.run_module("tests.samples", run_name="__main__")

@@ -807,23 +807,3 @@ def test_link_conditions_are_validated_on_assignment() -> None:
     for access in (network.egress.__getitem__, network.ingress.__delitem__):
         with pytest.raises(KeyError, match="no link conditions are set for alpha"):
             access("alpha")
-
-
-async def test_network_may_supply_an_address_finder_with_only_the_released_methods(autojump_clock):
-    class FixedAddress:
-        def __init__(self, advertised):
-            self.advertised = advertised
-
-        def on_datagram(self, source):
-            pass
-
-        def check(self, others, *, is_unreachable, now):
-            return None
-
-    class Network(SimulatedNetwork):
-        def address_finder(self, datagrams, advertised):
-            return FixedAddress(advertised)
-
-    with Network():
-        async with open_coordinator("a") as coordinator:
-            assert coordinator.node.address.host == "127.0.0.1"

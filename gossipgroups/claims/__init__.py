@@ -1,1 +1,0 @@
-"""The rules for jobs have moved to `gossipgroups.jobs.rules`."""

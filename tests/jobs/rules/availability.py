@@ -1,6 +1,0 @@
-"""The former name of `python -m sims.jobs`."""
-
-from sims.jobs.__main__ import main  # released in 0.5.0
-
-if __name__ == "__main__":
-    main()
