@@ -13,6 +13,7 @@ from dataclasses import fields
 from math import inf
 
 from gossipgroups.config import Config
+from gossipgroups.errors import describe_outdated
 from gossipgroups.events import (
     AddressUnreachable,
     DeclaredDead,
@@ -27,8 +28,10 @@ from gossipgroups.events import (
 from gossipgroups.logs import logger
 from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.registers import GroupRegister, NodeRegister, Register
+from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.protocol.stats import ConvergenceTimes, Stats
 from gossipgroups.protocol.swim.findings import StatusFinding
+from gossipgroups.protocol.versions import OLDEST_RELEASE
 from gossipgroups.runtime.drop_log import REMINDER_INTERVAL
 
 MIN_LOGGED_STALL = 1.0
@@ -201,6 +204,17 @@ def log_events(events: Sequence[Event], coordinator: str) -> None:
         if "name" in values:
             values["node"] = values.pop("name")  # `LogRecord.name` is reserved for the logger
         logger.log(level, f"coordinator %(coordinator)r: {text}", coordinator=coordinator, **values)
+
+
+def log_outdated(events: Iterable[Event], snapshot: Snapshot, name: str) -> None:
+    """Log an error if these events bring outdated nodes. `snapshot` already reflects them."""
+    joined = (snapshot.registers.get(event.node_id) for event in events if isinstance(event, NodeJoined))
+    if outdated := tuple(sorted(node.name for node in joined if node is not None and node.is_outdated)):
+        logger.error(
+            "coordinator %(coordinator)r runs no jobs for now: %(why)s",
+            coordinator=name,
+            why=describe_outdated(outdated, OLDEST_RELEASE),
+        )
 
 
 def log_busy(nodes: Iterable[NodeRegister], coordinator: str) -> None:

@@ -18,6 +18,7 @@ from gossipgroups.errors import (
     GroupAlreadyExists,
     GroupNotCreated,
     GroupNotEmpty,
+    IncompatibleRelease,
     InvalidValue,
     KeyInUse,
     KeyNotHeld,
@@ -69,6 +70,11 @@ def on_join() -> None:
             SeedsUnreachable(("a:1", "b:2"), 2.5),
             {"seeds": ("a:1", "b:2"), "seconds": 2.5, "key_id": None},
             ["a:1, b:2", "2.5 s", "start_alone"],
+        ),
+        (
+            IncompatibleRelease(("a", "b"), "0.11.0"),
+            {"nodes": ("a", "b"), "release": "0.11.0"},
+            ["'a', 'b'", "install gossipgroups 0.11.0"],
         ),
         (SeedsUnreachable(("a:1",), 2.5, key="9c41"), {"key_id": "9c41"}, ["key 9c41", "current keys"]),
         (

@@ -39,6 +39,7 @@ from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.registers import NodeRegister
 from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.protocol.status import Status
+from gossipgroups.protocol.versions import OLDEST_PROTOCOL
 from gossipgroups.protocol.wire.seal import make_seal
 from gossipgroups.runtime.drop_log import DROP_ADVICE
 
@@ -595,9 +596,21 @@ def test_nat_is_reported_unless_an_address_is_advertised_explicitly() -> None:
     assert not list(diagnose_views({"one": reached}, running(), SETTINGS, HERE)), "peers reach it despite NAT"
 
 
-def test_old_releases_are_advisory() -> None:
-    [finding] = diagnose_views({"one": view(OTHER, register(ME, protocols=0x11))}, None, SETTINGS)
-    assert (finding.level, finding.cause) == (Level.NOTE, Cause.VERSION)
+@pytest.mark.parametrize(
+    ("version", "status", "levels"),
+    [
+        (OLDEST_PROTOCOL - 1, Status.ALIVE, [Level.WRONG]),
+        (OLDEST_PROTOCOL - 1, Status.SUSPECT, [Level.WRONG]),
+        (OLDEST_PROTOCOL - 1, Status.LEFT, []),
+        (OLDEST_PROTOCOL, Status.ALIVE, [Level.NOTE]),
+        (0x20, Status.ALIVE, []),
+    ],
+)
+def test_previous_release_is_advisory_and_an_older_one_is_wrong(version, status, levels) -> None:
+    findings = diagnose_views({"one": view(OTHER, register(ME, status, protocols=version))}, None, SETTINGS)
+    assert [(finding.level, finding.cause) for finding in findings] == [
+        (level, Cause.VERSION) for level in levels
+    ]
 
 
 def listening(number, port, status=Status.ALIVE):

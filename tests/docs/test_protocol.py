@@ -30,7 +30,6 @@ from gossipgroups.protocol.ids import MAX_NAME, Address, NodeId, Peer, unpack_ad
 from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.registers import (
     MAX_CAPABILITIES,
-    PROTOCOLS,
     GroupRegister,
     MembershipRegister,
     NodeRegister,
@@ -42,6 +41,7 @@ from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.order import phase, skip
 from gossipgroups.protocol.swim.probe import ACTIONS, Do
 from gossipgroups.protocol.swim.suspicion import Suspicion
+from gossipgroups.protocol.versions import OLDEST_PROTOCOL, OLDEST_RELEASE, PROTOCOL
 from gossipgroups.protocol.wire import messages
 from gossipgroups.protocol.wire.codec import pack_payload, pack_section, unpack_payload
 from gossipgroups.protocol.wire.header import unpack_header
@@ -415,15 +415,10 @@ def test_probe_purpose_table_matches_code() -> None:
     }
 
 
-def test_version_table_ends_with_current_version() -> None:
-    versions = [int(row[0]) for row in _table("version", "first release", "introduced")]
-    assert versions == list(range(PROTOCOLS >> 4, PROTOCOLS % 16 + 1))
-    assert f"`{PROTOCOLS:#x}`" in DOCUMENT
-
-
-def test_room_for_further_versions_matches_code() -> None:
-    room = ("no", "one", "two", "three", "four")[15 - PROTOCOLS % 16]
-    assert f"{room} more protocol version" in " ".join(DOCUMENT.split())
+def test_version_table_has_the_supported_versions() -> None:
+    releases = {int(version): release for version, release in _table("`protocols`", "release")}
+    assert list(releases) == [OLDEST_PROTOCOL, PROTOCOL]
+    assert releases[OLDEST_PROTOCOL] == OLDEST_RELEASE
 
 
 def test_probe_order_table_matches_code() -> None:
@@ -560,7 +555,9 @@ class ReferenceNode:
 
     def __init__(self, node_id: bytes, name: bytes, address: bytes) -> None:
         self.node_id = node_id
-        self.own = _array(_uint(0), _bin(node_id), _uint(0), _uint(0), _bin(address), _bin(name), _uint(0x11))
+        self.own = _array(
+            _uint(0), _bin(node_id), _uint(0), _uint(0), _bin(address), _bin(name), _uint(PROTOCOL)
+        )
         self.stored: dict[tuple[Any, ...], tuple[tuple[Any, ...], bytes]] = {}
         self.learn(self.own)
         self.number = 0

@@ -26,6 +26,7 @@ import signal
 import sys
 import time
 import traceback
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
@@ -48,8 +49,17 @@ class WarningRecorder(logging.Handler):
         self._record("warning", message=record.getMessage())
 
 
+@contextmanager
+def recording_failure(record):
+    try:
+        yield
+    except gg.GossipError as error:
+        record("failed", message=str(error))
+        raise
+
+
 def make_fenced_job(path, record):
-    # Not imported at the top, because the releases have no `fencing_token`.
+    # Not imported at the top, because outdated releases have no `fencing_token`.
     example = runpy.run_path(str(Path(__file__).parents[2] / "examples" / "fenced_store.py"))
     store = example["Store"](path)
     store.database.executescript("PRAGMA synchronous = OFF; PRAGMA busy_timeout = 60000")
@@ -146,7 +156,7 @@ async def work(folder, name, shards, cleanup, config, **options):
 
     job = make_fenced_job(store, record) if store else locking_job
     logging.basicConfig(handlers=[logging.StreamHandler(), WarningRecorder(record)])
-    with trio.open_signal_receiver(signal.SIGTERM) as signals:
+    with trio.open_signal_receiver(signal.SIGTERM) as signals, recording_failure(record):
         async with (
             gg.open_coordinator(
                 name, cluster=folder.name, config=gg.Config(**config), join_timeout=60, **network

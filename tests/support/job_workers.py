@@ -36,6 +36,17 @@ class Workers(ExitStack):
 
     def start(self, name, release=PRESENT, host=None, **options):
         """Start a worker, optionally on a host of a `Lab`. `job_process.work` describes the options."""
+        self.pids[name] = pid = self._launch(name, release, host, options)
+        wait_until(lambda: self.select("ready", pid=pid), f"{name} starts")
+        assert self.select("ready", pid=pid)[0]["code"] == str(release.folder)
+
+    def fail_to_start(self, name):
+        """Launch a worker whose start must fail, and return the error's message."""
+        pid = self._launch(name, PRESENT, None, {})
+        wait_until(lambda: self.select("failed", pid=pid), f"{name} fails to start")
+        return self.select("failed", pid=pid)[0]["message"]
+
+    def _launch(self, name, release, host, options):
         if (release, host) not in self._servers:
             within = host.within if host else ()
             command, pipe = [*within, sys.executable, "-P", PROGRAM, self._folder], subprocess.PIPE
@@ -43,9 +54,7 @@ class Workers(ExitStack):
             self._servers[release, host] = self.enter_context(server)
         server = self._servers[release, host]
         print(json.dumps({"name": name} | self._arguments | options), file=server.stdin, flush=True)
-        self.pids[name] = pid = int(server.stdout.readline())
-        wait_until(lambda: self.select("ready", pid=pid), f"{name} starts")
-        assert self.select("ready", pid=pid)[0]["code"] == str(release.folder)
+        return int(server.stdout.readline())
 
     def stop(self, name):
         pid = self.pids.pop(name)

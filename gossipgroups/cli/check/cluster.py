@@ -9,12 +9,13 @@ from gossipgroups.cli.check.contacts import Contact, DeliveryError, ProbeSetting
 from gossipgroups.cli.check.findings import Cause, Finding, Level, error, good, note
 from gossipgroups.cli.check.questions import ProbeKind
 from gossipgroups.cli.check.running import NodeReport, unreachable
-from gossipgroups.errors import name_list
+from gossipgroups.errors import describe_outdated, name_list
 from gossipgroups.protocol.ids import WILDCARD_ID, Address, NodeId
 from gossipgroups.protocol.keys import PLAIN
-from gossipgroups.protocol.registers import PROTOCOLS, NodeRegister
+from gossipgroups.protocol.registers import NodeRegister
 from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.protocol.status import Status
+from gossipgroups.protocol.versions import OLDEST_PROTOCOL, OLDEST_RELEASE, PROTOCOL
 from gossipgroups.protocol.wire.messages import MAX_LIVE
 
 MAX_LISTENERS = 128
@@ -134,7 +135,9 @@ def diagnose_state(snapshot: Snapshot, settings: ProbeSettings) -> Iterator[Find
             f"the cluster has {len(live)} live nodes, but changes cannot converge with more than {MAX_LIVE}: "
             "stop some nodes",
         )
-    old = tuple(sorted(register.name for register in live if register.version < PROTOCOLS & 15))
+    if outdated := snapshot.outdated_nodes():
+        yield error(Cause.VERSION, describe_outdated(outdated, OLDEST_RELEASE))
+    old = tuple(sorted(node.name for node in live if OLDEST_PROTOCOL <= node.protocols < PROTOCOL))
     if old:
         yield note(
             Cause.VERSION,

@@ -47,8 +47,8 @@ PAGES = (
             "Settings": "Config",
             "trio": "open_coordinator Coordinator EventStream",
             "Errors": "GossipError InvalidValue LimitExceeded CoordinatorClosed SeedsUnreachable "
-            "GroupNotCreated GroupAlreadyExists GroupNotEmpty MemberNotJoined MemberAlreadyJoined "
-            "WatchCallbackNotFound AskFailed UnknownKey KeyNotHeld KeyInUse",
+            "IncompatibleRelease GroupNotCreated GroupAlreadyExists GroupNotEmpty MemberNotJoined "
+            "MemberAlreadyJoined WatchCallbackNotFound AskFailed UnknownKey KeyNotHeld KeyInUse",
         },
     ),
     Page(

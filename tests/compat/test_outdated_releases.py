@@ -1,0 +1,80 @@
+"""Real processes of releases that are too old for the checkout: starts are refused, and no job runs twice."""
+
+import json
+import sys
+
+import pytest
+
+from gossipgroups import IncompatibleRelease, get_coordinator
+from gossipgroups.protocol.versions import OLDEST_RELEASE
+from tests.cli.test_commands import invoke
+from tests.support.job_workers import Workers
+from tests.support.releases import CONFIG, Release, cluster
+from tests.support.waiting import LIMIT, wait_until
+
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux reports closed ports to nodes")
+
+RELEASES = {"0.2.0": ("1eb9aff", None), "0.3.0": ("853ebcc", 4), "0.10.0": ("9a24505c", 4)}
+"""The commits, and the shards of their job. The checkout can decode only the claims of the last."""
+FIX = f"install gossipgroups {OLDEST_RELEASE} there first"
+
+
+@pytest.fixture(params=RELEASES)
+def scene(request, tmp_path):
+    commit, shards = RELEASES[request.param]
+    with Workers(tmp_path, shards, 0.1, CONFIG) as workers:
+        yield workers, Release.from_git(commit), shards
+
+
+def test_start_is_refused_and_check_names_the_node(scene, tmp_path):
+    workers, outdated, _ = scene
+    workers.start("old", outdated)
+    workers.wait_until_divided()
+
+    message = workers.fail_to_start("new")
+    assert "'old'" in message
+    assert FIX in message
+    assert {record["name"] for record in workers.select("start")} == {"old"}
+
+    [ready] = workers.select("ready")
+    for source in ((), ("--seeds", ready["address"])):
+        result = invoke("check", "--json", "--cluster", tmp_path.name, *source)
+        [wrong] = [each for each in json.loads(result.stdout)["findings"] if each["level"] == "wrong"]
+        assert (result.exit_code, wrong["cause"]) == (1, "version")
+        assert FIX in wrong["text"]
+
+
+def test_jobs_pause_beside_a_node_that_joins_later(scene):
+    workers, outdated, shards = scene
+    workers.start("new")
+    workers.wait_until_divided()
+
+    for end in (workers.stop, workers.kill):
+        workers.start("old", outdated)
+        if shards:
+            workers.wait_until_divided({"old": shards, "new": 0})
+        else:  # without claims, the old process runs the job only if it is the hash owner
+            wait_until(lambda: all(run["name"] == "old" for run in workers.runs()), "the job is paused")
+        end("old")
+        workers.wait_until_divided()
+
+    errors = [
+        record for record in workers.select("warning", name="new") if "runs no jobs" in record["message"]
+    ]
+    assert [FIX in record["message"] for record in errors] == [True, True]
+    # A release without claims starts its job at once, whatever the checkout does.
+    assert not (shards and workers.overlaps())
+
+
+def test_start_is_refused_although_digests_never_match(tmp_path):
+    """The first release includes tombstones in its digest."""
+    with cluster(tmp_path.name) as group:
+        for member_id in "ab":
+            group.start(member_id, Release.from_git("d0d57af"))
+        group.stop("b")
+        seeds = [group.running["a"].address]
+        coordinator = get_coordinator(
+            "gossip://", "new", seeds=seeds, cluster=tmp_path.name, join_timeout=LIMIT
+        )
+        with pytest.raises(IncompatibleRelease, match="'a' run a release before"):
+            coordinator.start()
