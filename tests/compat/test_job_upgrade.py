@@ -3,67 +3,22 @@
 import sys
 import time
 from functools import partial
-from itertools import permutations, product
+from itertools import product
 
 import pytest
 
-from gossipgroups import owner
 from tests.support.job_workers import Workers
-from tests.support.releases import CONFIG, PRESENT, SINCE_0_3, Release, oldest_and_newest_in_ci
+from tests.support.releases import CONFIG, LAST_RELEASE, PRESENT, Release
 from tests.support.waiting import wait_until
 
-NAMES = "abc"
-BY_RANK = next(
-    order for order in permutations(NAMES) if all(owner(order[i:], "") == order[i] for i in range(len(order)))
-)
-"""The members in the order in which the released code prefers them."""
-OLDEST_AND_NEWEST = (SINCE_0_3[0], SINCE_0_3[-1])
-"""The releases for the slowest test. Those in between run only in the shorter ones."""
 
-
-@pytest.mark.skipif(sys.platform == "win32", reason="the workers fork")
-@pytest.mark.parametrize("order", [BY_RANK, BY_RANK[::-1]], ids=["owner first", "owner last"])
-def test_job_is_neither_orphaned_nor_doubled(order, tmp_path):
-    released = Release.from_git("1eb9aff")
-    releases = {}
-    with Workers(tmp_path, None, 0.1, CONFIG) as workers:
-
-        def check():
-            """Exactly one member runs the job: the preferred one, if that one ignores claims."""
-            preferred = owner(workers.pids, "")
-            allowed = (
-                {preferred}
-                if releases[preferred] is released
-                else {name for name in workers.pids if releases[name] is PRESENT}
-            )
-            wait_until(
-                lambda: (
-                    [(run["event"], run["name"] in allowed) for run in workers.runs()] == [("start", True)]
-                ),
-                lambda: f"expected one run on one of {allowed}, got {workers.runs()}",
-            )
-
-        for release in (released, PRESENT, released):
-            for name in order:
-                if name in workers.pids:
-                    workers.stop(name)
-                    check()
-                workers.start(name, release)
-                releases[name] = release
-                check()
-
-        # The released code starts a job without waiting, so only handovers that involve it may overlap.
-        upgraded = {record["pid"] for record in workers.select("ready", code=str(PRESENT.folder))}
-        assert not [record for record in workers.overlaps() if {record["pid"], record["holder"]} <= upgraded]
-        # No process starts the job in a steady state, which would double it after a check had passed.
-        changes = len(workers.select("ready")) + len(workers.select("stopped"))
-        assert len(workers.select("start")) <= changes
+@pytest.fixture
+def released():
+    return Release.from_git(LAST_RELEASE)
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux reports closed ports to nodes")
-@pytest.mark.parametrize("commit", oldest_and_newest_in_ci(SINCE_0_3))
-def test_single_job_is_handed_over_between_releases(commit, tmp_path):
-    released = Release.from_git(commit)
+def test_single_job_is_handed_over_between_releases(released, tmp_path):
     with Workers(tmp_path, None, 0.1, CONFIG) as workers:
         workers.start("0", released)
         workers.wait_until_divided()
@@ -78,9 +33,7 @@ def test_single_job_is_handed_over_between_releases(commit, tmp_path):
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux reports closed ports to nodes")
 @pytest.mark.parametrize("has_majority", [False, True], ids=["claims", "majority"])
-@pytest.mark.parametrize("commit", OLDEST_AND_NEWEST)
-def test_shards_are_divided_between_releases(commit, has_majority, tmp_path):
-    released = Release.from_git(commit)
+def test_shards_are_divided_between_releases(released, has_majority, tmp_path):
     majority = {"majority": {"of": 3, "lease": 1.5, "cleanup": 0.5}} if has_majority else {}
     with Workers(tmp_path, 6, 0.1, CONFIG | majority) as workers:
         # With a majority, each of these two needs the vote of the other release.
@@ -101,8 +54,7 @@ def test_shards_are_divided_between_releases(commit, has_majority, tmp_path):
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="the workers fork")
-def test_upgrade_to_a_share_and_rollback_by_drains(tmp_path):
-    released = Release.from_git("3148efe")
+def test_upgrade_to_a_share_and_rollback_by_drains(released, tmp_path):
     with Workers(tmp_path, 4, 0.1, CONFIG) as workers:
         for slot in "ab":
             workers.start(f"old-{slot}", released)
@@ -128,32 +80,14 @@ def test_upgrade_to_a_share_and_rollback_by_drains(tmp_path):
         assert not workers.overlaps()
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="only Linux reports closed ports to nodes")
-def test_weight_and_limit_apply_only_without_release_0_3(tmp_path):
-    released = Release.from_git("853ebcc")
+@pytest.mark.skipif(sys.platform == "win32", reason="the workers fork")
+def test_weight_and_limit_hold_through_an_upgrade_and_its_rollback(released, tmp_path):
+    options = {"a": {"weight": 4}, "b": {"limit": 2}, "c": {}}
     with Workers(tmp_path, 12, 0.1, CONFIG) as workers:
-
-        def warned():
-            records = workers.select("warning")
-            return {
-                record["name"] for record in records if "weight and limit are ignored" in record["message"]
-            }
-
-        workers.start("old", released)
-        workers.start("a", weight=3)
-        workers.start("b", limit=2)
-        workers.wait_until_divided({"old": 4, "a": 4, "b": 4})
-        wait_until(lambda: warned() == {"a", "b"}, "the ignored options are logged")
-
-        workers.stop("old")
-        workers.wait_until_divided({"a": 10, "b": 2})
-
-        # A rollback, first of an additional member and then of one that ran this release.
-        workers.start("old", released)
-        workers.wait_until_divided({"old": 4, "a": 4, "b": 4})
-        workers.stop("b")
-        workers.wait_until_divided({"old": 6, "a": 6})
-        workers.start("b", released)
-        workers.wait_until_divided({"old": 4, "a": 4, "b": 4})
-
+        for name, own in options.items():
+            workers.start(name, released, **own)
+        for release, (name, own) in product((PRESENT, released), options.items()):
+            workers.stop(name)
+            workers.start(name, release, **own)
+            workers.wait_until_divided({"a": 8, "b": 2, "c": 2})
         assert not workers.overlaps()

@@ -72,9 +72,6 @@ def test_start_is_refused_although_digests_never_match(tmp_path):
         for member_id in "ab":
             group.start(member_id, Release.from_git("d0d57af"))
         group.stop("b")
-        seeds = [group.running["a"].address]
-        coordinator = get_coordinator(
-            "gossip://", "new", seeds=seeds, cluster=tmp_path.name, join_timeout=LIMIT
-        )
+        url = f"gossip://{group.running['a'].address}/{tmp_path.name}?join_timeout={LIMIT}"
         with pytest.raises(IncompatibleRelease, match="'a' run a release before"):
-            coordinator.start()
+            get_coordinator(url, "new").start()

@@ -123,7 +123,9 @@ def test_long_dead_node_names_do_not_displace_live_state(loss: float) -> None:
     assert MAX_GONE / 4 < len(seen.nodes()) <= MAX_GONE
 
 
-def test_older_release_does_not_report_dead_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_observation_ends_without_a_count_of_dead_nodes(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.delitem(receiver._HANDLERS, AskGone)
     node = a_seed(3)
     add_dead_nodes(node, 1)

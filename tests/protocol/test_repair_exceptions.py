@@ -1,7 +1,5 @@
 """Each exception to the progress of repairs that `anti_entropy.py` names: what differs, and until when."""
 
-from dataclasses import replace
-
 import pytest
 
 from gossipgroups.config import TARGET_DATAGRAM_BYTES
@@ -15,7 +13,6 @@ from sims.repair import cases
 from sims.repair.cases import SHORT_QUEUE, STEADY, Case
 from sims.repair.run import run
 from tests.support.nodes import Wire, a_node
-from tests.support.released_nodes import importer_of
 
 pytestmark = pytest.mark.usefixtures("untraced")
 
@@ -148,11 +145,3 @@ LARGE_START = Case(
 @pytest.mark.long
 def test_large_start_behind_a_short_queue_completes():
     assert run(LARGE_START).is_repaired
-
-
-@pytest.mark.long
-@pytest.mark.extended
-def test_large_start_behind_a_short_queue_can_stall_if_the_new_process_runs_0_9_0():
-    """It ignores the seed's hashes until an ack gets through, and the queue drops nearly every ack."""
-    outcomes = (run(replace(LARGE_START, seed=seed), {1: importer_of("8b341762")}) for seed in range(12))
-    assert any(not outcome.is_repaired for outcome in outcomes)

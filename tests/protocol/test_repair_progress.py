@@ -10,16 +10,15 @@ import pytest
 
 from gossipgroups.protocol import anti_entropy
 from gossipgroups.protocol.anti_entropy import HASHES_PER_MESSAGE, Reconciler
-from gossipgroups.testing import Constant
-from sims.repair.cases import CHANGES, LINES, SHORT_QUEUE, Case, draw
+from sims.repair.cases import Case, draw
 from sims.repair.run import run
 from tests.jobs.rules.mutation import mutate
 from tests.support.released_nodes import importer_of
+from tests.support.releases import LAST_RELEASE
 from tests.tiers import defer
 
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("untraced")]
 
-RELEASE_0_9_0 = "8b341762"
 CASES = 400
 """The property's seeds. CI runs the first few."""
 MAX_BYTES_PER_BYTE = 5
@@ -33,29 +32,10 @@ def test_replicas_converge(seed):
 
 
 @pytest.mark.parametrize("seed", defer(range(60), to="extended", keep=range(4)))
-def test_replicas_converge_if_one_side_runs_0_9_0(seed):
+def test_replicas_converge_if_one_side_runs_the_last_release(seed):
     case = draw(CASES + seed)
-    if case.is_start and case.line == "short queue":
-        case = replace(case, line="steady")  # an exception, which `test_repair_exceptions.py` tests
     old_nodes = [case.nodes - 1] if seed % 2 else range(case.nodes - 1)
-    assert run(case, dict.fromkeys(old_nodes, importer_of(RELEASE_0_9_0))).is_repaired, case
-
-
-@pytest.mark.parametrize("old_node", [0, 1])
-def test_updates_on_both_sides_converge_beside_0_9_0(old_node):
-    case = Case(1000, 1000, capability_bytes=500)
-    assert run(case, {old_node: importer_of(RELEASE_0_9_0)}).is_repaired
-
-
-@pytest.mark.parametrize("seed", defer(range(6), to="extended", keep=range(2)))
-@pytest.mark.parametrize(
-    ("cut", "round_trip"), [(15, 0.001), (0, 0.3)], ids=["after a cut", "on a distant link"]
-)
-def test_own_repairs_do_not_keep_a_node_from_serving_0_9_0(cut, round_trip, seed, monkeypatch):
-    """After a cut, the first seed takes each reply for a download. On a distant link, replies overlap."""
-    monkeypatch.setitem(LINES, "narrow", SHORT_QUEUE.but(latency=Constant(round_trip / 2)))
-    case = Case(1800, 1800, CHANGES, capability_bytes=400, has_own_groups=True, cut=cut, line="narrow")
-    assert run(replace(case, seed=seed), {1: importer_of(RELEASE_0_9_0)}).is_repaired
+    assert run(case, dict.fromkeys(old_nodes, importer_of(LAST_RELEASE))).is_repaired, case
 
 
 DIFFERENCES = {

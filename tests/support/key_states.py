@@ -16,9 +16,6 @@ Two processes are *linked* if both can use a common key. A process can use the k
 | `named`   | A process names exactly the live peers that lack its first key. |
 
 `views` depends on the rings alone, so neither the order of the steps nor a visitor can affect the result.
-
-A node of 0.9.0 has one key for all its peers. Its links count only while all processes have a common key, and
-it need not admit a process that lacks the key which it uses. The last five clauses do not apply to it.
 """
 
 from __future__ import annotations
@@ -28,7 +25,7 @@ from math import inf
 from typing import NamedTuple
 
 from gossipgroups.protocol.key_choice import WAIT_SECONDS
-from tests.support.key_cluster import PRESENT, KeyCluster, Run
+from tests.support.key_cluster import KeyCluster, Run
 
 PLANS = {
     "rotate": ("o", "on", "no", "n"),
@@ -103,14 +100,14 @@ class Play:
     """One scenario's cluster, and what the specification says about it.
 
     With `restarts`, each step restarts a host, as with `env:NAME`. With `has_sole_seed`, the only seed is the
-    host that is furthest ahead. `releases` maps hosts to older releases.
+    host that is furthest ahead.
     """
 
-    def __init__(self, scenario, *, restarts=False, has_sole_seed=False, seed=1, releases=None):
+    def __init__(self, scenario, *, restarts=False, has_sole_seed=False, seed=1):
         self.scenario, self.rings, self.restarts = scenario, PLANS[scenario.plan], restarts
         self.hosts = [f"h{number}" for number in range(len(scenario.steps))]
         seeds = self.hosts[-1:] if has_sole_seed else self.hosts
-        self.cluster = KeyCluster([*self.hosts, VISITOR], seeds=seeds, seed=seed, releases=releases)
+        self.cluster = KeyCluster([*self.hosts, VISITOR], seeds=seeds, seed=seed)
         self.cluster.on_datagram = self._check_datagram
         self.cluster.on_death = self._check_death
         self.running = self.cluster.running
@@ -177,8 +174,8 @@ class Play:
         self._step_of[host] = step
         if ring == "-":
             self._keyless_until = inf
-        starter = Run(host, ring, self.cluster.release_of(host))
-        is_linked = any(self._must_admit(seed, starter) for seed in others if seed.host in self.cluster.seeds)
+        starter = Run(host, ring)
+        is_linked = any(self._must_link(seed, starter) for seed in others if seed.host in self.cluster.seeds)
         has_started = self.cluster.start(host, ring)
         self._note_keyless()
         if not has_started:
@@ -225,16 +222,10 @@ class Play:
     def _must_link(self, one, other):
         if {one.host, other.host} - self._strays == {VISITOR}:
             return False
-        choose_per_peer = one.release is other.release is PRESENT
-        sharing = [one, other] if choose_per_peer else [one, other, *self.running.values()]
-        return bool(set.intersection(*(set(self._certain_keys(run)) for run in sharing)))
+        return not set(self._certain_keys(one)).isdisjoint(self._certain_keys(other))
 
     def _may_link(self, one, other):
         return not set(self._possible_keys(one)).isdisjoint(self._possible_keys(other))
-
-    def _must_admit(self, seed, starter):
-        can_read_reply = seed.release is PRESENT or _keys(seed.advertised)[0] in _keys(starter.ring)
-        return can_read_reply and self._must_link(seed, starter)
 
     def _reach(self, run, are_linked):
         """Return the hosts that a chain of links leads to."""
@@ -271,8 +262,6 @@ class Play:
 
     def _wrong_reports(self):
         for run in self.running.values():
-            if run.release is not PRESENT:
-                continue
             peers = [self.running[host] for host in run.view - {run.host} if host in self.running]
             usable = _keys(run.ring, keeps_plain="plain" in run.node.key_choice.usable)
             needed = {peer.host: _earliest(usable, peer) for peer in peers}
@@ -291,8 +280,6 @@ class Play:
                 yield "named", f"{run} names {named} beside {peers}"
 
     def _check_datagram(self, sender, receiver, key):
-        if sender.release is not PRESENT:
-            return
         possible = self._possible_keys(sender)
         self._require("secrecy", key in possible, f"{sender} used {key} for {receiver}")
         if self._is_settled and receiver in self.running.values() and receiver.host in sender.view:

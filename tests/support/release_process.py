@@ -104,7 +104,7 @@ async def wait(coordinator: Coordinator, getter: str, expected: object, seconds:
 
 
 async def answer(coordinator: Coordinator, group: str) -> None:
-    """Serve the topics "echo", "fail" and "slow". Needs 0.3.0, as does `ask`."""
+    """Serve the topics "echo", "fail" and "slow"."""
     coordinator.answer(group, "echo", lambda sender, value: [coordinator.member_id, sender, value])
     coordinator.answer(group, "fail", lambda sender, value: 1 / 0)
 

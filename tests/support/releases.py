@@ -28,29 +28,9 @@ import gossipgroups
 from sims.scorecard.archive import CommitUnavailable, extract
 from tests.support.process import Output
 from tests.support.waiting import LIMIT, wait_until
-from tests.tiers import defer
 
-COMMITS = (
-    "d0d57af",
-    "1eb9aff",
-    "853ebcc",
-    "fbb1805",
-    "3148efe",
-    "40fae4e",
-    "997d9da",
-    "cd70f01a",
-    "8b341762",
-    "9a24505c",
-)
-"""The released commits, oldest first: 0.1.0 to 0.10.0."""
 LAST_RELEASE = "962a4ab7"
 """The commit of 0.11.0."""
-SINCE_0_3 = COMMITS[2:]
-"""Those that have `ask`, `run_shards`, `Majority` and scenario files."""
-SINCE_0_4 = COMMITS[3:]
-"""Those that have `ask_owner`."""
-SINCE_0_6 = COMMITS[5:]
-"""Those that have `Share`, the scorecard and histories."""
 PROGRAM = Path(__file__).with_name("release_process.py")
 GROUP = "workers"
 """The group that all processes watch and join."""
@@ -65,11 +45,6 @@ CONFIG = {
 """Long timeouts, so that a busy machine causes no suspicions. Silence never fails a node, so a killed process
 must be detected by its closed port, which takes about one `probe_period`.
 """
-
-
-def oldest_and_newest_in_ci(commits):
-    """Return test parameters that leave the releases in between to `tox -e extended`."""
-    return defer(commits, to="extended", keep=(commits[0], commits[-1]))
 
 
 @dataclass(frozen=True)

@@ -79,12 +79,6 @@ def test_series_are_bounded_and_printable_whatever_the_ids(coordinator):
     assert "\\udcff" in members
 
 
-def test_stats_without_calls_can_be_exported(coordinator):
-    stats = coordinator.stats()
-    del stats["calls"]
-    assert samples(Scrape(stats, None).collect())["nodes", "alive"] == 1
-
-
 def test_page_puts_the_failing_member_of_a_large_group_first(coordinator):
     members = [f"m{number:03}" for number in range(300)]
     join(coordinator, members)

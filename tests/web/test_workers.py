@@ -121,7 +121,7 @@ def test_worker_that_waits_for_a_seed_reports_the_others(as_worker):
 
 
 def test_process_that_lacks_the_query_is_left_out(as_worker, monkeypatch):
-    def refuse(*_):  # as 0.10.0 does
+    def refuse(*_):
         raise gg.InvalidValue("node None is no longer running in this process")
 
     with running(name="a") as coordinator, running(name="b"):

@@ -47,7 +47,7 @@ def find_published_ports(snapshot: Snapshot, states: Iterable[Mapping[str, Any]]
     failing = {
         (group, member)
         for state in states
-        for group, members in state.get("failing_calls", {}).items()  # until 0.9.0
+        for group, members in state.get("failing_calls", {}).items()
         for member in members
     }
     ports = []

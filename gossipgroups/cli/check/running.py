@@ -1,7 +1,7 @@
 """Diagnoses problems from the local node's status report. Performs no I/O.
 
 The report shows what external probes cannot: which datagrams the node dropped, who sent them, and whether
-peers can reach it.
+peers can reach it. Its newer fields are optional, because `check` must be able to name an outdated node.
 """
 
 from __future__ import annotations
@@ -94,7 +94,7 @@ class NodeReport:
             if row["name"] not in self.state.get("flapping", ())  # a probe would only blame a firewall
         ]
         dead.sort(key=lambda row: row["status_seconds"])
-        busy = [row for row in self.nodes if row.get("busy")]  # until 0.2.0
+        busy = [row for row in self.nodes if row.get("busy")]
         labels = {}
         for row in busy[:MAX_DEAD_PROBED]:
             labels[read_address(row["address"])] = _label(row, "busy")

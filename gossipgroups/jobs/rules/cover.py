@@ -20,8 +20,7 @@ She then takes over shard 5, and shard 0 if it waits on bob too. She stops cover
 - Her own penalty ends, or a shard raises on her that had not done so during that penalty.
 - She runs no shard, apart from those that have raised on her.
 
-Bob needs no support for this. A member on 0.9.0 or earlier does not cover, so beside only such members, bob
-keeps his share idle until another member's penalty ends, which can take 256 s.
+Bob needs no support for this.
 """
 
 from __future__ import annotations

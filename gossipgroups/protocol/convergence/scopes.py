@@ -1,7 +1,7 @@
 """Names the *epoch scope* of a group, which tracks only its creation or deletion.
 
 Its digest is the hash of the group's register. Its entries carry the group's plain name, and receivers
-recognise them by that digest. To releases up to 0.4.0, they describe a view that differs from theirs.
+recognise them by that digest.
 """
 
 from __future__ import annotations

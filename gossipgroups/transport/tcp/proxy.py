@@ -4,9 +4,9 @@ A listener *marks* its handshakes by announcing a small maximum segment size (MS
 because the connections carry no data. Its kernel does so even while the process is busy. NAT preserves the
 mark, and MSS clamping only lowers it, whereas a proxy anywhere on the path announces its own, larger size.
 
-Only Linux is known to mark, and 0.3.0 does not. For other listeners, only a proxy in this network namespace
-is detected: Linux then counts an accepted connection here while `connect` runs. A quick handshake alone
-proves nothing, because a container on the same machine replies as quickly.
+Only Linux is known to mark. For other listeners, only a proxy in this network namespace is detected: Linux
+then counts an accepted connection here while `connect` runs. A quick handshake alone proves nothing, because
+a container on the same machine replies as quickly.
 """
 
 from __future__ import annotations

@@ -172,24 +172,6 @@ async def test_failing_call_does_not_cancel_another_for_the_same_key(cluster, au
 
 
 @pytest.mark.long
-async def test_failing_member_withdraws_beside_release_0_3_0(cluster, autojump_clock, monkeypatch):
-    async def fail(shard):
-        raise OSError
-
-    def encode(claim, encode=Claim.encode):
-        return encode(claim._replace(is_legacy=True))
-
-    monkeypatch.setattr(Claim, "encode", encode)
-    await cluster.start("a", partial(cluster.shards, count=2))
-    await cluster.start("b", partial(gg.run_shards, group_id="g", count=2, job=fail, retry=True), wait=40)
-    samples = []
-    for _ in range(20):
-        await trio.sleep(2)
-        samples.append(cluster.shares()["a"])
-    assert samples.count(2) >= 15
-
-
-@pytest.mark.long
 async def test_member_that_takes_no_grants_gives_its_shards_to_others(
     cluster, autojump_clock, monkeypatch, caplog
 ):

@@ -49,14 +49,11 @@ def errors_in(caplog):
     return [record.getMessage() for record in caplog.records if record.levelno >= logging.ERROR]
 
 
-@pytest.mark.parametrize("options", [{}, {"start_alone": True}], ids=["default", "start_alone"])
-async def test_start_is_refused_until_the_outdated_node_has_gone(cluster, autojump_clock, caplog, options):
+async def test_start_is_refused_until_the_outdated_node_has_gone(cluster, autojump_clock, caplog):
     await cluster.start("c", idle)
     in_asyncio = cluster.backend == "asyncio"
     with pytest.raises(gg.IncompatibleRelease) as refusal:
-        await cluster.processes.run(
-            Process("a"), cluster.shards, in_asyncio=in_asyncio, seeds=HOSTS, **options
-        )
+        await cluster.processes.run(Process("a"), cluster.shards, in_asyncio=in_asyncio, seeds=HOSTS)
     assert (refusal.value.nodes, refusal.value.release) == (("c",), OLDEST_RELEASE)
     await trio.sleep(1)
     assert [peer.status for peer in cluster.coordinators["c"].nodes()] == [gg.Status.LEFT, gg.Status.ALIVE]
@@ -65,6 +62,12 @@ async def test_start_is_refused_until_the_outdated_node_has_gone(cluster, autoju
     cluster.processes.stop("c")
     await cluster.start("a", cluster.shards, wait=20)
     assert cluster.shares() == {"a": 12}
+
+
+async def test_start_alone_does_not_prevent_the_refusal(cluster, autojump_clock):
+    await cluster.start("c", idle)
+    with pytest.raises(gg.IncompatibleRelease):
+        await cluster.processes.run(Process("a"), idle, seeds=HOSTS, start_alone=True)
 
 
 async def test_departed_outdated_node_prevents_nothing(cluster, autojump_clock):

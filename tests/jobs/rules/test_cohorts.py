@@ -45,10 +45,6 @@ def test_cohort_with_a_majority_needs_more_than_half_of_its_voters(of, quorum):
     assert leader(*[caller(voted(of))] * quorum, caller(MANY)) == voted(of)
 
 
-def test_quorums_are_ignored_beside_release_0_3_0():
-    assert leader(caller(voted(3)), caller(MANY, is_legacy=True)) == voted(3)
-
-
 def test_cohort_that_runs_on_more_members_leads_and_then_the_latest():
     assert leader(caller(FEW, running=1, epoch=9), *[caller(MANY, running=1)] * 2) == MANY
     assert leader(caller(FEW, running=1, epoch=1), caller(FEW), caller(MANY, running=1, epoch=2)) == MANY
@@ -56,9 +52,3 @@ def test_cohort_that_runs_on_more_members_leads_and_then_the_latest():
 
 def test_run_on_a_draining_member_counts():
     assert leader(caller(FEW), Claim(MANY, running=1, drain=1)) == MANY
-
-
-@pytest.mark.parametrize("release", [{"ranks_cohorts": False}, {"is_legacy": True}])
-def test_runs_are_not_ranked_beside_an_earlier_release(release):
-    assert leader(caller(FEW, running=1, **release), *[caller(MANY, running=1, epoch=9)] * 2) == FEW
-    assert leader(caller(FEW, **release), Claim(MANY, running=1, drain=1)) == FEW

@@ -117,12 +117,10 @@ def test_waiting_drain_is_needed_only_if_the_job_counts_its_callers(job, is_need
     assert not claimant.is_needed
 
 
-@pytest.mark.parametrize(
-    ("lead", "ranks_cohorts", "lost"), [(1, True, 1), (0, True, 1), (-1, True, 0), (-1, False, 1)]
-)
-def test_draining_node_wins_a_conflict_only_with_the_later_run(lead, ranks_cohorts, lost):
+@pytest.mark.parametrize(("lead", "lost"), [(1, 1), (0, 1), (-1, 0)])
+def test_draining_node_wins_a_conflict_only_with_the_later_run(lead, lost):
     claimant, _ = running(SHARDS)
-    other = peer(SHARDS, running=1, epoch=claimant.claim.epoch + lead, ranks_cohorts=ranks_cohorts)
+    other = peer(SHARDS, running=1, epoch=claimant.claim.epoch + lead)
     claimant.step([other], DRAINING, 5.0)
     assert claimant.claim.stopping == lost
 

@@ -96,11 +96,10 @@ def test_node_steps_again_at_once_after_a_start_or_a_release():
     [
         (Job("g", b"", 1), {}, True),
         (Job("g", b"", 1), {"penalty": 1}, False),
-        (Job("g", b"", 1), {"is_legacy": True}, False),
-        (SINGLE, {"is_legacy": True}, True),
+        (SINGLE, {}, True),
     ],
 )
-def test_ties_stay_beside_a_failed_member_and_those_of_shards_beside_release_0_3_0(job, fields, yields):
+def test_ties_stay_beside_a_failed_member(job, fields, yields):
     claimant, local = running(job)
     for now in (5.0, 6.0):
         claimant.step([peer(job), peer(job, b"third", **fields)], local._replace(may_yield=True), now)
@@ -225,12 +224,6 @@ def test_takeover_delay_is_reported_only_while_it_keeps_shards_idle():
     assert "takeovers wait" in claimant.obstacle
     claimant.step([], CANDIDATE._replace(node=delayed), 20.0)
     assert (claimant.claim.waiting, claimant.obstacle, claimant.deadline) == (1, None, inf)
-
-
-@pytest.mark.parametrize(("weight", "is_reported"), [(1, False), (2, True)])
-def test_weight_that_release_0_3_0_ignores_is_reported(weight, is_reported):
-    claimant, _ = holding(Job("g", b"", 4, weight=weight), [peer(SHARDS, is_legacy=True)])
-    assert ("weight and limit are ignored" in (claimant.obstacle or "")) == is_reported
 
 
 def test_shards_that_limits_leave_idle_are_reported():

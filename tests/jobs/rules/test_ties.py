@@ -41,7 +41,7 @@ def shares_after_moves(job, shares, weights, yielders, max_moves):
         for member, may_yield in zip(cohort, yielders, strict=True)
     ]
     kept = [member.claim.running.bit_count() for member in decided]
-    targets = Division(job.shards, decided, is_mixed=False).targets()
+    targets = Division(job.shards, decided).targets()
     free = ~union(member.claim.running for member in decided)
     result = tuple((one.claim.running | (targets[one.node_id] & free)).bit_count() for one in decided)
     assert job.shards - sum(kept) <= (max_moves or job.shards)

@@ -23,7 +23,6 @@ from gossipgroups.protocol.swim.probe import Purpose
 from tests.support.nodes import NOTHING, Quoted, Wire, a_node, a_record, an_id, delayed_updates
 
 ME, OTHER = 0, 1
-OLD = replace(a_node(OTHER), protocols=0x11)
 """A node of an older release, whose leave records do not identify the join that they cancel."""
 
 
@@ -123,14 +122,6 @@ def test_removal_stays_pending_until_owner_acknowledges_it() -> None:
     assert not is_pending_removal(acknowledge_removal(end), a_node(ME))
     later, _ = removal_registers(a_record("g", "a", ME, clock=9))
     assert later.rank > ack.rank
-
-
-@pytest.mark.parametrize(("clock", "is_member"), [(1, True), (2, False), (3, True)])
-def test_legacy_leave_applies_only_with_next_clock_value(clock: int, is_member: bool) -> None:
-    side = Side()
-    side.learn(replace(OLD, incarnation=1))
-    side.receive(a_record("g", "a", OTHER, clock=clock, capabilities=None))
-    assert side.is_member == is_member
 
 
 def test_record_resurrected_after_tombstone_expiry_is_removed_again() -> None:

@@ -2,21 +2,18 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 import pytest
 
 from gossipgroups.config import Config
 from gossipgroups.protocol.convergence.operations import Done
 from gossipgroups.protocol.groups import tombstones
 from gossipgroups.protocol.groups.epochs import epoch_of, exists
-from gossipgroups.protocol.groups.limits import Limits, eviction_priority
 from gossipgroups.protocol.groups.rules import Create, Delete, Join, Leave
 from gossipgroups.protocol.receiving.receiver import MAX_JOIN_TOMBSTONES
 from gossipgroups.protocol.registers import GroupRegister, NodeRegister, Register
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.status import Status
-from tests.support.nodes import NOTHING, Wire, a_node, a_record, an_id, compared
+from tests.support.nodes import NOTHING, Wire, a_node, a_record, an_id
 
 GONE: list[Register] = [
     *(a_node(100 + index, 0, Status.DEAD) for index in range(500)),
@@ -174,19 +171,6 @@ def test_partition_heals_after_one_side_is_fully_replaced() -> None:
     assert wire.run_until(lambda: all(len(peer.state.live) == 4 for peer in wire.running), 60)
 
 
-def test_digest_includes_tombstones_while_a_legacy_node_is_live() -> None:
-    state = State(an_id(0), 100.0)
-    old = replace(a_node(1), protocols=0x11)
-    living: list[Register] = [a_node(0), a_node(2)]
-    for register in (*living, *GONE):
-        state.merge(register, 0.0)
-    assert compared(state.replica) == set(living)
-    state.merge(old, 0.0)
-    assert compared(state.replica) == {*living, old, *GONE}
-    state.merge(old.become(Status.LEFT), 0.0)
-    assert compared(state.replica) == set(living)
-
-
 @pytest.mark.parametrize("excess", [10, 2 * tombstones.MAX_EVICTIONS_PER_TURN])
 def test_oldest_dead_nodes_expire_when_their_limit_is_exceeded(excess) -> None:
     state = State(an_id(0), 100.0)
@@ -222,26 +206,3 @@ def test_join_completes_under_continuous_changes() -> None:
         wire.run(0.001)
     assert joiner.joined
     assert isinstance(joiner.state.own, NodeRegister)
-
-
-def a_version_1_node(number, status=Status.ALIVE):
-    return replace(a_node(number, 0, status), protocols=0x11)
-
-
-def test_tombstones_are_compared_until_the_last_version_1_node_is_gone():
-    state, deleted = State(an_id(0), 100.0), GroupRegister("g", 2)
-    for register in (a_node(0), deleted, a_version_1_node(1), a_version_1_node(2)):
-        state.merge(register, 0.0)
-    state.merge(a_version_1_node(1, Status.LEFT), 0.0)
-    assert deleted in compared(state.replica)
-    state.merge(a_version_1_node(2, Status.LEFT), 0.0)
-    assert deleted not in compared(state.replica)
-
-
-def test_own_tombstone_over_the_node_limit_is_not_compared_with_a_version_1_node():
-    kept, own = sorted(range(2), key=lambda number: eviction_priority(a_node(number)))
-    state = State(an_id(own), 100.0, Limits(nodes=1))
-    for register in (a_node(own), a_node(own, 0, Status.LEFT), a_version_1_node(kept)):
-        state.merge(register, 0.0)
-    assert state.replica.aside
-    assert compared(state.replica) == {a_version_1_node(kept)}

@@ -109,9 +109,9 @@ def test_request_that_outlasts_the_fault_backs_off_and_delays_no_other_call():
     assert list(slow.values) == ["m1"]
 
 
-def cluster_with(rings, releases=None):
+def cluster_with(rings):
     """Start a host for each ring, and return the cluster once the host "member" has joined the group."""
-    cluster = KeyCluster(rings, seeds=list(rings)[:1], releases=releases)
+    cluster = KeyCluster(rings, seeds=list(rings)[:1])
     for host, ring in rings.items():
         assert cluster.start(host, ring)
     cluster.time_change("member")

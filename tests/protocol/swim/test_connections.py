@@ -519,22 +519,21 @@ def test_proxy_does_not_slow_crash_detection(has_icmp):
 
 
 @given(st.randoms(), st.booleans())
-def test_node_id_advertises_the_mark_from_version_5(random, is_marked):
+def test_node_id_advertises_the_mark(random, is_marked):
     register = replace(node(1, 1), node_id=make_node_id(random, 60, 7946, is_listener_marked=is_marked))
     assert (register.is_listener_marked, register.grace, register.listener.port) == (is_marked, 60, 7946)
-    assert not replace(register, protocols=0x14).is_listener_marked, "the bit is random in 0.3.0"
 
 
-def test_connection_is_renewed_when_an_older_release_takes_over_the_listener():
+def test_connection_is_renewed_when_an_unmarked_process_takes_over_the_listener():
     marked = replace(node(2, 2), node_id=make_node_id(Random(0), 60, 2, is_listener_marked=True))
-    older = replace(node(3, 2), protocols=0x14)
-    connections = connections_of(node(1, 1), [older, marked])
+    unmarked = replace(node(3, 2), node_id=make_node_id(Random(1), 60, 2, is_listener_marked=False))
+    connections = connections_of(node(1, 1), [unmarked, marked])
     [stale] = connections.wanted
     assert stale.is_marked
     connections.changed(stale, TcpEvent.PROXIED, 0.1)
-    connections.answered(older.node_id, older.address, 0.2)
+    connections.answered(unmarked.node_id, unmarked.address, 0.2)
     [renewed] = connections.wanted
     assert not renewed.is_marked
     assert connections.changed(renewed, TcpEvent.OPENED, 0.3)
     assert connections.changed(renewed, TcpEvent.ENDED, 5.0)
-    assert connections.is_reconnecting(older.node_id)
+    assert connections.is_reconnecting(unmarked.node_id)

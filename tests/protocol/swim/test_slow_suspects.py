@@ -7,10 +7,10 @@ import pytest
 
 from gossipgroups.config import Config
 from gossipgroups.protocol.status import Status
-from gossipgroups.protocol.swim.dissemination import SLOW_RETRANSMIT_FACTOR, RumourQueue
+from gossipgroups.protocol.swim.dissemination import SLOW_RETRANSMIT_FACTOR
 from gossipgroups.protocol.swim.suspicion import EVICTION_MEMORY, MIN_REFUTATION_LAG, slow_timeout
 from gossipgroups.protocol.wire.codec import pack_payload, unpack_payload
-from gossipgroups.protocol.wire.messages import MAX_ENTRIES, SLOW, SLOW_COPY, Ack, Busy, BusyReport
+from gossipgroups.protocol.wire.messages import SLOW, Ack, Busy, BusyReport
 from gossipgroups.protocol.wire.outbox import ROOM
 from gossipgroups.testing import Constant, Line
 from sims.engine import Simulation, Watcher, address_of
@@ -62,7 +62,7 @@ def test_stale_acks_and_reports_neither_add_time_nor_cause_more_gossip():
     rig = suspecting()
     rig.detector.on_ack(SUSPECT, Ack(77, 0), 0.5)
     for _ in range(SLOW_RETRANSMIT_FACTOR):
-        assert take_reports(rig.rumours) == [(SUSPECT, 0, SLOW), (SUSPECT, 0, SLOW_COPY)]
+        assert take_reports(rig.rumours) == [(SUSPECT, 0, SLOW)]
     for now in (1.0, 2.0, 3.9):
         rig.detector.on_ack(SUSPECT, Ack(77, 0), now)
         rig.detector.busy.on_report(BusyReport(SUSPECT, 0, SLOW), now)
@@ -132,16 +132,6 @@ def test_queue_is_remembered_longer_if_the_node_was_evicted(lag, calm, expected)
     began = 3.3 + lag + calm * CONFIG.probe_period
     accuse(rig, began, incarnation=2)
     assert deadline(rig) == pytest.approx(began + expected)
-
-
-@pytest.mark.parametrize("suspects", [1, MAX_ENTRIES // 2, 2 * MAX_ENTRIES])
-def test_copies_for_old_nodes_follow_their_reports_and_fit_the_datagram(suspects):  # until 0.9.0
-    rumours = RumourQueue()
-    for number in range(suspects):
-        rumours.report_busy(BusyReport(an_id(number), 2**30, SLOW))
-    numbers = [report.number for report in take_reports(rumours)]
-    assert numbers == sorted(numbers)
-    assert set(numbers) == {SLOW, SLOW_COPY}
 
 
 # Whole clusters. Times are in probe periods, so that they apply to each preset.

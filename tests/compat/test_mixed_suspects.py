@@ -1,6 +1,4 @@
-"""Slow and busy suspects in clusters that are mixed with real nodes of 0.9.0, in virtual time."""
-
-# until 0.9.0
+"""Slow and busy suspects in clusters that are mixed with real nodes of the last release, in virtual time."""
 
 from functools import partial
 
@@ -9,10 +7,10 @@ import pytest
 from sims.engine import address_of
 from tests.protocol.swim.test_slow_suspects import LOSS_LIMIT, SETTLED_LAN, Cluster, evicts_despite_one_ack
 from tests.support.released_nodes import start_released
+from tests.support.releases import LAST_RELEASE
 
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("untraced_test")]
 
-RELEASE_0_9 = "8b341762"
 NODES = 8
 MEMBER = NODES - 1
 SEEDS = range(3)
@@ -23,8 +21,8 @@ the first report misses it. With six such nodes and the default multiplier, one 
 
 
 def start_mixed(simulation, nodes, old):
-    """Start a cluster in which the nodes with the indices in `old` run 0.9.0."""
-    start_old = partial(start_released, simulation, RELEASE_0_9)
+    """Start a cluster in which the nodes with the indices in `old` run the last release."""
+    start_old = partial(start_released, simulation, LAST_RELEASE)
     return [
         (start_old if index in old else simulation.start)(address_of(index), seeds=[address_of(0)][:index])
         for index in range(nodes)
@@ -54,7 +52,6 @@ def test_old_member_behind_a_queue_stays_until_it_is_lost():
     cluster = mixed(0, {MEMBER}, SETTLED_LAN.but(busy_timeout=600))
     cluster.fill_queue(2, 8)
     assert not cluster.seen.evictions
-    # The old member may report its peers as busy, because their acks come late.
     assert cluster.member.node.node_id not in cluster.seen.busy_nodes
     assert cluster.lose_machine() < LOSS_LIMIT
 
