@@ -27,7 +27,7 @@ def scene(request, tmp_path):
 
 
 def test_start_is_refused_and_check_names_the_node(scene, tmp_path):
-    workers, outdated, _ = scene
+    workers, outdated, shards = scene
     workers.start("old", outdated)
     workers.wait_until_divided()
 
@@ -42,6 +42,9 @@ def test_start_is_refused_and_check_names_the_node(scene, tmp_path):
         [wrong] = [each for each in json.loads(result.stdout)["findings"] if each["level"] == "wrong"]
         assert (result.exit_code, wrong["cause"]) == (1, "version")
         assert FIX in wrong["text"]
+    if shards:  # a release without claims cannot list its jobs
+        listing = invoke("jobs", "--cluster", tmp_path.name)
+        assert (listing.exit_code, "old" in listing.stdout) == (0, True)
 
 
 def test_jobs_pause_beside_a_node_that_joins_later(scene):
