@@ -3,6 +3,7 @@
 `tests/compat/test_outdated_releases.py` has the same guards beside real releases.
 """
 
+import asyncio
 import logging
 
 import pytest
@@ -69,6 +70,24 @@ async def test_start_alone_does_not_prevent_the_refusal(cluster, autojump_clock)
     await cluster.start("c", idle)
     with pytest.raises(gg.IncompatibleRelease):
         await cluster.processes.run(Process("a"), idle, seeds=HOSTS, start_alone=True)
+
+
+async def test_start_in_the_background_waits_until_the_outdated_node_has_gone(
+    cluster, autojump_clock, caplog
+):
+    async def program():
+        async with gg.get_coordinator("gossip://c", "a", on_ready=opened.append):
+            await asyncio.sleep(1e6)
+
+    opened = []
+    await cluster.start("c", idle)
+    cluster.processes.nursery.start_soon(cluster.network.run_asyncio, "a", program)
+    await trio.sleep(30)
+    assert not opened
+    assert [PROBLEM in line for line in errors_in(caplog)] == [True]
+    cluster.processes.stop("c")
+    await trio.sleep(2)
+    assert [coordinator.phase for coordinator in opened] == ["running"]
 
 
 async def test_departed_outdated_node_prevents_nothing(cluster, autojump_clock):
