@@ -65,6 +65,7 @@ def test_jobs_pause_beside_a_node_that_joins_later(scene):
         record for record in workers.select("warning", name="new") if "runs no jobs" in record["message"]
     ]
     assert [FIX in record["message"] for record in errors] == [True, True]
+    assert not [record for record in workers.select("warning", name="new") if "invalid" in record["message"]]
     # A release without claims starts its job at once, whatever the checkout does.
     assert not (shards and workers.overlaps())
 

@@ -5,6 +5,7 @@
 
 import asyncio
 import logging
+import re
 
 import pytest
 import trio
@@ -138,6 +139,9 @@ async def test_call_that_begins_beside_an_outdated_node_waits(cluster, autojump_
     await cluster.start("a", call_later)
     await cluster.start("c", idle, wait=20)
     assert not cluster.starts
+    if cluster.backend == "trio":
+        with pytest.raises(gg.AskFailed, match=re.escape(PROBLEM)):
+            await cluster.coordinators["a"].ask_owner("g", "topic", timeout=1)
     cluster.processes.stop("c")
     await trio.sleep(3)
     assert cluster.starts == ["a"]
