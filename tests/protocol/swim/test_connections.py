@@ -26,6 +26,7 @@ from gossipgroups.protocol.swim.connections import (
 from gossipgroups.protocol.swim.live import LiveSet
 from gossipgroups.protocol.swim.parts import Part
 from gossipgroups.protocol.swim.probe import Purpose
+from gossipgroups.protocol.versions import OLDEST_PROTOCOL
 from gossipgroups.protocol.wire.messages import REFUSED, SILENT, Accusation, Ack, Ping, PingReq
 from gossipgroups.testing.connections import SimulatedConnections
 from sims.engine import Process, Simulation, Watcher, address_of
@@ -522,6 +523,7 @@ def test_proxy_does_not_slow_crash_detection(has_icmp):
 def test_node_id_advertises_the_mark(random, is_marked):
     register = replace(node(1, 1), node_id=make_node_id(random, 60, 7946, is_listener_marked=is_marked))
     assert (register.is_listener_marked, register.grace, register.listener.port) == (is_marked, 60, 7946)
+    assert not replace(register, protocols=OLDEST_PROTOCOL - 1).is_listener_marked
 
 
 def test_connection_is_renewed_when_an_unmarked_process_takes_over_the_listener():
