@@ -211,7 +211,7 @@ def log_outdated(events: Iterable[Event], snapshot: Snapshot, name: str) -> None
     joined = (snapshot.registers.get(event.node_id) for event in events if isinstance(event, NodeJoined))
     if outdated := tuple(sorted(node.name for node in joined if node is not None and node.is_outdated)):
         logger.error(
-            "coordinator %(coordinator)r runs no jobs for now: %(why)s",
+            "coordinator %(coordinator)r has paused its jobs, and resumes them once this is fixed: %(why)s",
             coordinator=name,
             why=describe_outdated(outdated, OLDEST_RELEASE),
         )

@@ -42,12 +42,13 @@ def test_start_is_refused_and_check_names_the_node(scene, tmp_path):
         [wrong] = [each for each in json.loads(result.stdout)["findings"] if each["level"] == "wrong"]
         assert (result.exit_code, wrong["cause"]) == (1, "version")
         assert FIX in wrong["text"]
+    assert FIX in invoke("jobs", "--cluster", tmp_path.name, "--seeds", ready["address"]).stderr
     if shards:  # a release without claims cannot list its jobs
         listing = invoke("jobs", "--cluster", tmp_path.name)
         assert (listing.exit_code, "old" in listing.stdout) == (0, True)
 
 
-def test_jobs_pause_beside_a_node_that_joins_later(scene):
+def test_jobs_pause_beside_a_node_that_joins_later(scene, tmp_path):
     workers, outdated, shards = scene
     workers.start("new")
     workers.wait_until_divided()
@@ -56,13 +57,17 @@ def test_jobs_pause_beside_a_node_that_joins_later(scene):
         workers.start("old", outdated)
         if shards:
             workers.wait_until_divided({"old": shards, "new": 0})
+            listing = invoke("jobs", "--json", "--cluster", tmp_path.name, "--ask", "new")
+            assert FIX in json.loads(listing.stdout)[0]["problem"]
         else:  # without claims, the old process runs the job only if it is the hash owner
             wait_until(lambda: all(run["name"] == "old" for run in workers.runs()), "the job is paused")
         end("old")
         workers.wait_until_divided()
 
     errors = [
-        record for record in workers.select("warning", name="new") if "runs no jobs" in record["message"]
+        record
+        for record in workers.select("warning", name="new")
+        if "has paused its jobs" in record["message"]
     ]
     assert [FIX in record["message"] for record in errors] == [True, True]
     assert not [record for record in workers.select("warning", name="new") if "invalid" in record["message"]]
