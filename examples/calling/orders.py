@@ -26,7 +26,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-from gossipgroups import get_coordinator
+from gossipgroups import Address, get_coordinator
 from gossipgroups.calling import Clients, Server
 from gossipgroups.testing import Schedule
 from gossipgroups.testing.strategies import PATIENT, schedules
@@ -50,9 +50,10 @@ class Database:
             self.orders.append(order)
 
 
-def connect(host: str, port: int) -> httpx.AsyncClient:
+def connect(host: str, port: int, tls: ssl.SSLContext | None = None) -> httpx.AsyncClient:
+    url = f"{'https' if tls else 'http'}://{Address(host, port)}"
     # `Clients` limits each attempt.
-    return httpx.AsyncClient(base_url=f"http://{host}:{port}", timeout=None, verify=TLS, trust_env=False)  # noqa: S113
+    return httpx.AsyncClient(base_url=url, timeout=None, verify=tls or TLS, trust_env=False)  # noqa: S113
 
 
 async def send_orders(name: str, clients: Clients[httpx.AsyncClient], database: Database) -> None:

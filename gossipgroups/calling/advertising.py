@@ -44,7 +44,8 @@ async def advertised(
     Args:
         coordinator: The coordinator of this process. If it is still starting, the entry waits for it.
         group: The group to join, which is created if necessary.
-        capabilities: What the member publishes. Callers need a `"port"`.
+        capabilities: What the member publishes. Callers need a port. With a plain `"port"`, their calls are
+            not encrypted, so use the result of `ServerTLS.capabilities`.
         member_id: The id of a hosted member, by default the coordinator's own.
 
     Raises:

@@ -7,7 +7,7 @@ from ipaddress import ip_address
 from typing import Any
 
 from gossipgroups.api.arguments import Name, check_group
-from gossipgroups.calling.choice import port_of
+from gossipgroups.calling.choice import PORT, parse_port, port_of
 from gossipgroups.calling.log import logger
 from gossipgroups.errors import InvalidValue, shortened
 from gossipgroups.protocol.groups.view import capabilities_of
@@ -20,10 +20,10 @@ _NO_PORT = (None, "", 0, "0")
 
 def check_port(capabilities: dict[str, Any]) -> int | None:
     """Return the port that a program wants to publish, if any. Raises `InvalidValue`."""
-    port = port_of(capabilities)
-    if port is None and capabilities.get("port") not in _NO_PORT:
+    port = parse_port(capabilities.get(PORT))
+    if port is None and capabilities.get(PORT) not in _NO_PORT:
         raise InvalidValue(
-            f"'port' must be a number from 1 to 65535, got {shortened(capabilities['port'])}; pass the port "
+            f"'port' must be a number from 1 to 65535, got {shortened(capabilities[PORT])}; pass the port "
             "at which members reach this server, or omit it to publish the one on which uvicorn listens"
         )
     return port

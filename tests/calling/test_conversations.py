@@ -11,7 +11,7 @@ import trio
 
 from gossipgroups import InvalidValue, LimitExceeded, get_coordinator
 from gossipgroups.calling import Server
-from gossipgroups.calling.choice import DRAINING
+from gossipgroups.calling.choice import DRAINING, SEALED_PORT
 from gossipgroups.calling.conversations import SESSION_IDLE_TIME, Conversations
 from gossipgroups.protocol.registers import MAX_CAPABILITIES, encode_capabilities
 from gossipgroups.testing import Constant, Line
@@ -94,11 +94,11 @@ async def test_server_stays_as_a_draining_member_until_the_application_is_done(w
     async def program(coordinator):
         is_done = ask_store if kind == "async" else lambda: not conversations
         async with agent_of(coordinator, is_done) as agent:
-            assert await agent.published() == {"skill": "ocr", "port": 80}
+            assert await agent.published() == {"skill": "ocr", SEALED_PORT: 80}
             signal.raise_signal(signal.SIGTERM)
             assert not await agent.exits_within(12)  # longer than the limit for requests
             await agent.server.update(load=1)
-            assert await agent.published() == {"skill": "ocr", "port": 80, "load": 1, DRAINING: True}
+            assert await agent.published() == {"skill": "ocr", SEALED_PORT: 80, "load": 1, DRAINING: True}
             slow = asyncio.create_task(agent.http.post("/200/7"))  # that limit counts from the leave
             conversations.clear()
             assert (await slow).is_success
@@ -395,7 +395,7 @@ async def test_request_limit_begins_the_wait_and_the_next_run_is_not_draining(wo
         agent.server.should_exit, agent.server.server_state.total_requests = False, 0
         again = Agent(coordinator, agent.server, None)
         await asyncio.sleep(1)
-        assert await again.published() == {"skill": "ocr", "port": 80}
+        assert await again.published() == {"skill": "ocr", SEALED_PORT: 80}
         again.serving.cancel()
         await again.exits_within(LEAVE_TIME)
 

@@ -24,7 +24,7 @@ from a2a.types import Role, SendMessageRequest, TaskState
 from mcp.client.streamable_http import streamable_http_client
 
 import gossipgroups
-from gossipgroups.calling import AsyncGroupTransport, Clients, GroupTransport
+from gossipgroups.calling import AsyncGroupTransport, Clients, GroupTransport, grpc_channel
 from tests.sdks.work import CONCURRENCY, GROUPS, PATIENCE, WEB_ADDRESS
 
 OPENAI_OPTIONS = {"base_url": "http://agents/v1", "api_key": "unused", "max_retries": 0, "timeout": None}
@@ -165,15 +165,17 @@ async def http2_stream_in_threads(coordinator):
 
 @asynccontextmanager
 async def websocket(coordinator):
-    def connect(host, port):
-        return nullcontext(f"ws://{host}:{port}/websocket")
+    def connect(host, port, tls):
+        return nullcontext(
+            partial(websockets.asyncio.client.connect, f"wss://{host}:{port}/websocket", ssl=tls)
+        )
 
     async def request(call):
         # A lost machine never answers the closing handshake, which would delay the error by 10 s.
         options = {"close_timeout": 1, "open_timeout": None, "ping_interval": None, "proxy": None}
         async with (
             clients.use() as member,
-            websockets.asyncio.client.connect(member.client, **options) as connection,
+            member.client(**options) as connection,
         ):
             await connection.send(call)
             return [part async for part in connection]
@@ -186,9 +188,7 @@ async def websocket(coordinator):
 
 @asynccontextmanager
 async def grpc_stream(coordinator):
-    def connect(host, port):
-        options = [("grpc.enable_http_proxy", 0), ("grpc.use_local_subchannel_pool", 1)]
-        return grpc.aio.insecure_channel(f"{host}:{port}", options)
+    connect = partial(grpc_channel, options=[("grpc.enable_http_proxy", 0)])
 
     def is_broken(error):
         return isinstance(error, grpc.RpcError) and error.code() == grpc.StatusCode.UNAVAILABLE

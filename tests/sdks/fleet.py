@@ -20,6 +20,7 @@ from dataclasses import dataclass, field
 from itertools import count
 from pathlib import Path
 
+from gossipgroups import Key
 from tests.sdks.journal import Journal
 from tests.sdks.work import CONCURRENCY, GROUPS, PARTS, PATIENCE, WEB_ADDRESS, client_of
 from tests.support.process import spawned
@@ -30,16 +31,24 @@ CLONE_NEWNET = 0x40000000
 NEAR, FAR = "10.0.0.1", "10.0.0.2"
 SEED = f"{NEAR}:7946"
 CLUSTER = "sdks"
+KEYS = "env:SDKS_CLUSTER_KEY"
+KEY = {KEYS.removeprefix("env:"): Key(bytes(range(32))).text}
+SEED_URL = f"gossip:///{CLUSTER}?bind={SEED}&keys={KEYS}"
 DROP_EVERYTHING = """table inet lost {
     chain input { type filter hook input priority 0; policy drop; }
     chain output { type filter hook output priority 0; policy drop; }
 }"""
 
 
+def url_on(address):
+    return f"gossip://{SEED}/{CLUSTER}?bind={address}:0&keys={KEYS}"
+
+
 def run_on_host(namespace, program, *arguments):
     with open(f"/run/netns/{namespace}") as file:  # os.setns needs Python 3.12
         if ctypes.CDLL(None, use_errno=True).setns(file.fileno(), CLONE_NEWNET):
             raise OSError(ctypes.get_errno(), f"cannot enter the network namespace {namespace}")
+    os.environ.update(KEY)
     asyncio.run(pkgutil.resolve_name(program)(*arguments))
 
 
@@ -82,9 +91,7 @@ class Fleet(ExitStack):
         """Start everything, and wait until every client is being served by every member."""
         members = [self.start_member(address) for address in (NEAR, FAR, FAR)]
         self._start_gunicorn()
-        self._caller = self._fork(
-            NEAR, "tests.sdks.clients:call_forever", f"gossip:///{CLUSTER}?bind={SEED}", self.journal
-        )
+        self._caller = self._fork(NEAR, "tests.sdks.clients:call_forever", SEED_URL, self.journal)
         self._wait(lambda: self.journal.read("clients"), "the callers' start")
         self._clients = set(self.journal.read("clients")[0]["names"])
         for member in members:
@@ -93,7 +100,7 @@ class Fleet(ExitStack):
     def start_member(self, address):
         member = f"member{next(self._numbers)}"
         self.members[member] = address
-        url = f"gossip://{SEED}/{CLUSTER}?bind={address}:0"
+        url = url_on(address)
         for group in GROUPS:
             process = self._fork(
                 address, "tests.sdks.servers:serve", url, self.journal, member, group, address
@@ -222,8 +229,8 @@ class Fleet(ExitStack):
         command = [sys.executable, "-m", "gunicorn", "--config", "python:tests.sdks.web"]
         command += ["--bind", WEB_ADDRESS, "--workers", "2", "--threads", str(CONCURRENCY)]
         command += ["--log-level", "warning", "--timeout", "0", "tests.sdks.web:application"]
-        settings = {"SEEDS": SEED, "CLUSTER": CLUSTER, "BIND": f"{NEAR}:0"}
-        environment = os.environ | {f"GOSSIPGROUPS_{name}": value for name, value in settings.items()}
+        settings = {"SEEDS": SEED, "CLUSTER": CLUSTER, "BIND": f"{NEAR}:0", "KEYS": KEYS}
+        environment = os.environ | KEY | {f"GOSSIPGROUPS_{name}": value for name, value in settings.items()}
         environment["JOURNAL"] = str(self.journal.directory)
         options = {"cwd": ROOT, "env": environment, "stdin": subprocess.DEVNULL, "start_new_session": True}
         self.enter_context(spawned(*self._hosts[NEAR].within, *command, **options))

@@ -24,7 +24,7 @@ from starlette.responses import JSONResponse, StreamingResponse
 from starlette.routing import Route, WebSocketRoute
 
 import gossipgroups
-from gossipgroups.calling import Server, advertised
+from gossipgroups.calling import Server, ServerTLS, advertised
 from tests.sdks.work import Work
 from tests.support.waiting import LIMIT
 
@@ -126,13 +126,21 @@ async def serve_http2(coordinator, work, address):
         return StreamingResponse(f"{part}\n" async for part in work.parts(call))
 
     async def be_a_member():
-        async with advertised(coordinator, "http2", {"port": port}):
+        async with advertised(coordinator, "http2", tls.capabilities(port)):
             await stopping.wait()
 
-    stopping = catch_sigterm()
+    stopping, tls = catch_sigterm(), ServerTLS(coordinator)
+    context = tls.create_context(["h2", "http/1.1"])
+
+    class Config(hypercorn.Config):
+        ssl_enabled = context is not None
+
+        def create_ssl_context(self):
+            return context
+
     listener = socket.create_server((address, 0))
     port = listener.getsockname()[1]
-    config = hypercorn.Config.from_mapping(
+    config = Config.from_mapping(
         bind=f"fd://{listener.detach()}", graceful_timeout=GRACE, keep_alive_timeout=75, loglevel="WARNING"
     )
     application = Starlette(routes=[Route("/", stream, methods=["POST"])])
@@ -147,9 +155,10 @@ async def serve_grpc(coordinator, work, address):
     stopping = catch_sigterm()
     methods = {"Parts": grpc.unary_stream_rpc_method_handler(stream)}
     server = grpc.aio.server(handlers=[grpc.method_handlers_generic_handler("Agent", methods)])
-    port = server.add_insecure_port(f"{address}:0")
+    tls = ServerTLS(coordinator)
+    port = tls.add_grpc_port(server, f"{address}:0")
     await server.start()
-    async with advertised(coordinator, "grpc", {"port": port}):
+    async with advertised(coordinator, "grpc", tls.capabilities(port)):
         await stopping.wait()
     await server.stop(GRACE)
 

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.docs.test_pages import ROOT, blocks_of
-from tests.sdks.fleet import CLUSTER, FAR, NEAR, SEED, Fleet
+from tests.sdks.fleet import FAR, NEAR, SEED_URL, Fleet, url_on
 from tests.sdks.work import client_of
 
 ROUNDS = int(os.environ.get("GOSSIPGROUPS_RESTARTS", "1"))
@@ -30,7 +30,7 @@ class Agents(Fleet):
 
     def start(self):
         self._addresses = cycle((FAR, NEAR))
-        self._fork(NEAR, f"{PROGRAMS}:run_seed", f"gossip:///{CLUSTER}?bind={SEED}")
+        self._fork(NEAR, f"{PROGRAMS}:run_seed", SEED_URL)
         self.callers = [
             self._fork(
                 address, f"{PROGRAMS}:converse_forever", url_on(address), f"caller{number}", self.journal
@@ -75,10 +75,6 @@ class Agents(Fleet):
             self.release(flag)
         for member in held_kinds:
             assert self.wait_for_exit(member) == [0]
-
-
-def url_on(address):
-    return f"gossip://{SEED}/{CLUSTER}?bind={address}:0"
 
 
 def test_scale_ups_and_rolling_restarts_lose_no_task_and_no_session(sdks, lab, tmp_path):

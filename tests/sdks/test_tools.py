@@ -13,8 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.docs.test_pages import ROOT, blocks_of
-from tests.sdks.fleet import CLUSTER, FAR, NEAR, SEED, Fleet
-from tests.sdks.test_conversations import url_on
+from tests.sdks.fleet import FAR, NEAR, SEED_URL, Fleet, url_on
 from tests.sdks.work import client_of
 
 ROUNDS = int(os.environ.get("GOSSIPGROUPS_RESTARTS", "1"))
@@ -34,7 +33,7 @@ class ToolServers(Fleet):
 
     def start(self):
         self._addresses = cycle((FAR, NEAR))
-        self._fork(NEAR, "tests.sdks.conversations:run_seed", f"gossip:///{CLUSTER}?bind={SEED}")
+        self._fork(NEAR, "tests.sdks.conversations:run_seed", SEED_URL)
         self._caller = self._fork(NEAR, f"{PROGRAMS}:call_forever", url_on(NEAR), self.journal)
         for member in [self._start_server() for _ in range(2)]:
             self._wait_for_both_modes(member)

@@ -129,9 +129,10 @@ def test_worker_finishes_its_conversations(site):
     site.wait(lambda: "startup complete" in site.log)
     site.server.terminate()
     site.wait(lambda: any("gossipgroups.draining" in each for each in members_of(site).values()))
-    (capabilities,) = members_of(site).values()
-    url = f"http://127.0.0.1:{capabilities['port']}/work"
-    assert httpx2.post(url, trust_env=False, timeout=LIMIT).is_success
+    (member,) = members_of(site)
+    transport = GroupTransport(site.peer, GROUP, to=lambda _: member)
+    with httpx2.Client(transport=transport, timeout=LIMIT) as http:
+        assert http.post(f"http://{GROUP}/work").is_success
     site.write("done", "")
     site.server.wait(LIMIT)
     assert "Application shutdown complete" in site.log

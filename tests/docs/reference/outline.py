@@ -57,8 +57,8 @@ PAGES = (
         "gossipgroups.calling",
         {
             "Transports": "AsyncGroupTransport GroupTransport",
-            "Other protocols": "Clients Connection",
-            "Servers": "Server advertised",
+            "Other protocols": "Clients Connection grpc_channel",
+            "Servers": "Server advertised ServerTLS",
         },
     ),
     Page(

@@ -1,0 +1,169 @@
+"""HTTP/2, gRPC and WebSockets prove the cluster's key, and follow its rotation. All on loopback."""
+
+import asyncio
+import socket
+from contextlib import nullcontext
+from importlib import import_module
+
+import httpx2
+import pytest
+
+from gossipgroups import PLAIN, Address
+from gossipgroups.calling import AsyncGroupTransport, Clients, ServerTLS, advertised, grpc_channel, keychain
+from tests.calling.sealed import GROUP, NEW, OLD, Cluster, context_of, in_asyncio, rotate_under_load, until
+from tests.docs.test_pages import ROOT, blocks_of
+
+pytestmark = [pytest.mark.long, pytest.mark.usefixtures("sdks")]
+
+
+async def serve_hypercorn(cluster, coordinator):
+    hypercorn, serve = import_module("hypercorn"), import_module("hypercorn.asyncio").serve
+    (sample,) = [block.code for block in blocks_of(ROOT / "docs/calling.md") if "hypercorn" in block.code]
+    names = {"hypercorn": hypercorn, "tls": ServerTLS(coordinator)}
+    exec(sample, names)  # noqa: S102
+    listener, stop = socket.create_server(("127.0.0.1", 0)), asyncio.Event()
+    capabilities = names["tls"].capabilities(listener.getsockname()[1])
+    config = names["Config"].from_mapping(
+        bind=f"fd://{listener.detach()}", keep_alive_max_requests=10**9, loglevel="ERROR"
+    )
+    serving = asyncio.create_task(serve(cluster.app, config, shutdown_trigger=stop.wait))
+    cluster.push_async_callback(asyncio.wait, [serving])
+    cluster.callback(stop.set)
+    await cluster.enter_async_context(advertised(coordinator, GROUP, capabilities))
+
+
+async def serve_uvicorn(cluster, coordinator):
+    pytest.importorskip("zttp")
+    await cluster.serve(coordinator, http="zttp", http2=True)
+
+
+async def serve_grpc(cluster, coordinator):
+    async def echo(request, _context):
+        return request
+
+    grpc, tls = import_module("grpc"), ServerTLS(coordinator)
+    methods = {"Echo": grpc.unary_unary_rpc_method_handler(echo)}
+    server = grpc.aio.server(handlers=[grpc.method_handlers_generic_handler("Agent", methods)])
+    port = tls.add_grpc_port(server, "127.0.0.1:0")
+    await server.start()
+    cluster.push_async_callback(server.stop, None)
+    await cluster.enter_async_context(advertised(coordinator, GROUP, tls.capabilities(port)))
+    return port
+
+
+def echo(channel):
+    return channel.unary_unary("/Agent/Echo")(b"hello")
+
+
+@pytest.mark.parametrize("serve", [serve_uvicorn, serve_hypercorn])
+@in_asyncio
+async def test_rotation_loses_no_call_over_http2(serve):
+    async def call():
+        assert (await client.post("/")).http_version == "HTTP/2"
+
+    async with Cluster() as cluster:
+        await serve(cluster, await cluster.join("alice"))
+        client = await cluster.client_of(
+            await cluster.join("caller"), inner=httpx2.AsyncHTTPTransport(http2=True)
+        )
+        await rotate_under_load(cluster, call)
+
+
+@in_asyncio
+async def test_http2_stream_finishes_while_new_calls_move_to_the_new_key():
+    async with Cluster() as cluster:
+        await serve_hypercorn(cluster, alice := await cluster.join("alice"))
+        client = await cluster.client_of(alice, inner=httpx2.AsyncHTTPTransport(http1=False, http2=True))
+        before = (await client.post("/")).json()["port"]
+        held = asyncio.create_task(client.post("/held"))
+        await until(lambda: "/held" in cluster.app.paths)
+        await cluster.switch_to_new_key()
+        assert (await client.post("/")).json()["port"] != before
+        cluster.app.release.set()
+        assert (await held).json()["port"] == before
+
+
+@in_asyncio
+async def test_rotation_loses_no_call_over_grpc():
+    async with Cluster() as cluster:
+        await serve_grpc(cluster, await cluster.join("alice"))
+        caller = await cluster.join("caller")
+        async with Clients(caller, GROUP, grpc_channel, import_module("grpc").RpcError) as clients:
+            await rotate_under_load(cluster, lambda: clients.call(lambda member: echo(member.client)))
+
+
+@in_asyncio
+async def test_grpc_server_admits_only_its_current_keys():
+    async def is_admitted(channel):
+        async with channel:
+            try:
+                return await echo(channel) == b"hello"
+            except grpc.RpcError:
+                return False
+
+    async with Cluster() as cluster:
+        grpc, alice = import_module("grpc"), await cluster.join("alice", OLD, NEW)
+        port, caller = await serve_grpc(cluster, alice), await cluster.join("caller", OLD, NEW)
+        old, new = context_of(caller, alice, OLD), context_of(caller, alice, NEW)
+        anonymous = grpc.aio.secure_channel(
+            f"127.0.0.1:{port}",
+            grpc.ssl_channel_credentials(keychain.credentials_in(old).certificate.authority_pem),
+            [("grpc.ssl_target_name_override", keychain.peer_name_in(old))],
+        )
+        assert not await is_admitted(anonymous)
+        cases = [old, new, None, context_of(caller, caller)]
+        admitted = [await is_admitted(grpc_channel("127.0.0.1", port, tls)) for tls in cases]
+        assert admitted == [True, True, False, False]
+        await alice.use_key(NEW.id)
+        await alice.remove_key(OLD.id, force=True)
+        assert [await is_admitted(grpc_channel("127.0.0.1", port, tls)) for tls in (old, new)] == [
+            False,
+            True,
+        ]
+
+
+@in_asyncio
+async def test_grpc_works_in_a_cluster_without_a_key():
+    async with Cluster() as cluster:
+        await serve_grpc(cluster, alice := await cluster.join("alice", PLAIN))
+        async with Clients(alice, GROUP, grpc_channel, OSError) as clients:
+            assert await clients.call(lambda member: echo(member.client)) == b"hello"
+
+
+@pytest.mark.parametrize("implementation", ["wsproto", "websockets-sansio"])
+@in_asyncio
+async def test_websocket_outlasts_the_switch_but_not_the_removal(implementation, monkeypatch):
+    def connect(host, port, tls=None):
+        url = f"{'wss' if tls else 'ws'}://{Address(host, port)}"
+        return nullcontext(lambda: websockets.connect(url, ssl=tls, proxy=None))
+
+    monkeypatch.setattr(keychain, "REMOVAL_GRACE", 0.1)
+    websockets = import_module("websockets")
+    async with Cluster() as cluster:
+        await cluster.serve(alice := await cluster.join("alice"), ws=implementation)
+        async with (
+            Clients(await cluster.join("caller"), GROUP, connect, OSError) as clients,
+            clients.use() as member,
+            member.client() as connection,
+        ):
+            await cluster.switch_to_new_key()
+            await connection.send("hello")
+            assert await connection.recv() == "ws hello"
+            await alice.remove_key(OLD.id)
+            with pytest.raises(websockets.ConnectionClosedError):
+                await connection.recv()
+
+
+@in_asyncio
+async def test_inner_transport_on_aiohttp_fails_unsent_with_the_remedy(monkeypatch):
+    def fail_to_resolve(*arguments, **options):
+        raise socket.gaierror(socket.EAI_NONAME, "unknown name")
+
+    async with Cluster() as cluster:
+        await cluster.serve(alice := await cluster.join("alice"))
+        httpx, inner = import_module("httpx"), import_module("httpx_aiohttp").AiohttpTransport()
+        monkeypatch.setattr(socket, "getaddrinfo", fail_to_resolve)
+        async with httpx.AsyncClient(transport=AsyncGroupTransport(alice, GROUP, transport=inner)) as client:
+            with pytest.raises(httpx.TransportError, match=r"httpcore.*admit_anyone\(\)"):
+                await client.post("http://agents/")
+        assert cluster.app.paths == []
