@@ -7,7 +7,7 @@ import httpx
 import pytest
 import trio
 
-from gossipgroups import get_coordinator
+from gossipgroups import PLAIN, Key, get_coordinator
 from gossipgroups.calling import GroupTransport
 from gossipgroups.cli.check import probing
 from gossipgroups.cli.check.contacts import Tcp
@@ -21,6 +21,7 @@ from tests.support.local_socket import wait_for_local_socket
 from tests.support.waiting import LIMIT, address_of, free_port
 
 LOOPBACK = Address("127.0.0.1", 0)
+KEY = Key(bytes(32))
 
 
 @pytest.fixture
@@ -59,6 +60,23 @@ def test_open_port_gets_a_connection_without_data(coordinator):
             assert connection.recv(1) == b""
     assert "port" not in found["wrong"] + found["note"]
     assert "the published ports of 1 of 1 member(s) accept connections" in found["text"]
+
+
+@pytest.mark.parametrize("keys", [[], [PLAIN], [KEY, PLAIN], [KEY]], ids=["none", "plain", "both", "key"])
+def test_open_ports_are_named_if_their_nodes_require_a_key(keys):
+    node = NodeRegister(
+        bytes(8), 0, Status.ALIVE, LOOPBACK, "host", key_ids=b"".join(key.packed_id for key in keys)
+    )
+    ports = [
+        PublishedPort("agents", name, node, Address("10.0.0.1", 8000 + number), False, name == "sealed")
+        for number, name in enumerate(["sealed", *(f"open {number}" for number in range(20))])
+    ]
+    findings = diagnose_ports(ports, {port.address: Tcp.ACCEPTED for port in ports})
+    notes = [finding.text for finding in findings if finding.level is not Level.GOOD]
+    named = [
+        port.member for port in ports if any(f"{port.member!r} at {port.address}" in text for text in notes)
+    ]
+    assert named == ([port.member for port in ports[1:]] if keys == [KEY] else [])
 
 
 def test_no_ports_leaves_the_members_servers_alone(coordinator):

@@ -10,12 +10,13 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from gossipgroups.calling.choice import port_of
+from gossipgroups.calling.choice import is_sealed, port_of
 from gossipgroups.cli.check.contacts import Tcp
 from gossipgroups.cli.check.findings import Cause, Finding, error, good, note
 from gossipgroups.errors import name_list
 from gossipgroups.protocol.groups.view import capabilities_of
 from gossipgroups.protocol.ids import Address
+from gossipgroups.protocol.keys import PLAIN, unpack_key_ids
 from gossipgroups.protocol.registers import NodeRegister
 from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.protocol.status import Status
@@ -32,7 +33,7 @@ _FAULTS = {
 
 
 class PublishedPort(NamedTuple):
-    """A member that has a "port", and the address at which it would be called."""
+    """A member that has a port, and the address at which it would be called."""
 
     group: str
     member: str
@@ -40,6 +41,13 @@ class PublishedPort(NamedTuple):
     address: Address
     is_failing: bool
     """Whether a local process's latest call to it has failed."""
+    is_sealed: bool = False
+
+    @property
+    def is_open_despite_key(self) -> bool:
+        """Whether its node requires a key, but its server does not."""
+        key_ids = unpack_key_ids(self.node.key_ids)
+        return bool(key_ids) and PLAIN.id not in key_ids and not self.is_sealed
 
 
 def find_published_ports(snapshot: Snapshot, states: Iterable[Mapping[str, Any]]) -> list[PublishedPort]:
@@ -53,10 +61,10 @@ def find_published_ports(snapshot: Snapshot, states: Iterable[Mapping[str, Any]]
     ports = []
     for group, view in snapshot.views.items():
         for member, record in view.items():
-            node, port = snapshot.registers[record.node_id], port_of(capabilities_of(record))
-            if port is not None and node.status is Status.ALIVE:
-                address = Address(node.address.host, port)
-                ports.append(PublishedPort(group, member, node, address, (group, member) in failing))
+            node, capabilities = snapshot.registers[record.node_id], capabilities_of(record)
+            if (port := port_of(capabilities)) is not None and node.status is Status.ALIVE:
+                address, is_failing = Address(node.address.host, port), (group, member) in failing
+                ports.append(PublishedPort(group, member, node, address, is_failing, is_sealed(capabilities)))
     return sorted(ports, key=lambda port: (not port.is_failing, port.group, port.member))
 
 
@@ -85,9 +93,26 @@ def diagnose_ports(ports: Sequence[PublishedPort], outcomes: Mapping[Address, Tc
             f"the published ports of {name_list(untested)} were not tested, because their nodes did not "
             "answer this machine over UDP, or the time ran out: correct the other findings, and check again",
         )
+    yield from _diagnose_open_ports(ports)
     if reached := sum(outcomes.get(port.address) is Tcp.ACCEPTED for port in ports):
         yield good(
             Cause.PORT, f"the published ports of {reached} of {len(ports)} member(s) accept connections"
+        )
+
+
+def _diagnose_open_ports(ports: Sequence[PublishedPort]) -> Iterator[Finding]:
+    """These are no errors, because a server may be open on purpose, or have its own TLS."""
+    by_group: dict[str, list[PublishedPort]] = defaultdict(list)
+    for port in ports:
+        if port.is_open_despite_key:
+            by_group[port.group].append(port)
+    for group, members in by_group.items():
+        yield note(
+            Cause.KEYS,
+            f"in group {group!r}, the cluster's key does not protect the port of {_listed(members)}, so "
+            "anyone who reaches it can call it. Restart a Server that started without the key or with "
+            "'plain', remove admit_anyone(), or give another server ServerTLS. Ignore this if the server "
+            "is meant to be open, or has its own TLS",
         )
 
 
