@@ -22,13 +22,13 @@ from sims.scripts.extras import require
 require("httpx2")
 require("uvicorn")
 
-from sims.calling import cost, faults, haproxy  # noqa: E402
+from sims.calling import cost, faults, haproxy, sealing  # noqa: E402
 from sims.processes.cluster import WorkerFailed  # noqa: E402
 from sims.processes.namespaces import unavailable_reason  # noqa: E402
 
 T = TypeVar("T")
 
-HELP = """Measure the CPU time that the transports add to httpx2, and count failed requests beside HAProxy.
+HELP = """Measure the CPU time that the transports and the seal add, and count failed requests beside HAProxy.
 
 The faults are skipped without HAProxy or network namespaces, which require root and iproute2.
 """
@@ -83,6 +83,7 @@ def main(  # noqa: PLR0913
     try:
         if only != "faults":
             show(cost.table(cost.measure(sorted(set(members)), batches, batch_size), batches, batch_size))
+            show(sealing.measure(batches, batch_size))
         if only != "cost" and not obstacle:
             version = haproxy.version(program)
             requests = trio.run(_until_signal, partial(faults.measure, program, fault_names, rounds, seconds))

@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner
 
 import gossipgroups
-from sims.calling import cost, faults, responder
+from sims.calling import cost, faults, responder, sealing
 from sims.calling.__main__ import main
 from sims.calling.fleet import Request
 from sims.calling.traffic import HAPROXY, TRANSPORT
@@ -20,15 +20,16 @@ from sims.processes.namespaces import unavailable_reason
 def rows_of(*arguments: str) -> list[list[str]]:
     result = CliRunner().invoke(main, [*arguments, "--markdown"], catch_exceptions=False)
     assert result.exit_code == 0, result.output
-    lines = [line for line in result.stdout.splitlines() if line.startswith("|")]
-    return [[cell.strip() for cell in line.strip("|").split("|")] for line in lines[2:]]
+    tables = [block.splitlines() for block in result.stdout.split("\n\n") if block.startswith("|")]
+    return [[cell.strip() for cell in line.strip("|").split("|")] for lines in tables for line in lines[2:]]
 
 
 def test_cost_has_every_case_and_needs_no_haproxy(tmp_path) -> None:
     options = ["--members", "3", "--batches", "2", "--batch-size", "10", "--haproxy", str(tmp_path / "none")]
     rows = rows_of(*options)
-    assert [row[:3] for row in rows] == [
-        [host, "3", kind.value] for host in cost.HOSTS for kind in cost.Requests
+    assert [row[:-3] for row in rows] == [
+        *([host, "3", kind.value] for host in cost.HOSTS for kind in cost.Requests),
+        *([host, case] for host in sealing.HOSTS for case in sealing.CASES),
     ]
     assert all(float(row[-1].split()[0]) > 0 for row in rows)
 
