@@ -4,6 +4,7 @@ import asyncio
 from collections import Counter
 from contextlib import closing, suppress
 
+import httpx
 import httpx2
 import pytest
 
@@ -127,8 +128,9 @@ async def test_own_server_stops_answering_a_removed_key():
 
 
 @pytest.mark.usefixtures("short_grace")
+@pytest.mark.parametrize("http", [httpx, httpx2])
 @in_asyncio
-async def test_callers_end_their_streams_under_a_key_that_only_they_have_removed():
+async def test_callers_end_their_streams_under_a_key_that_only_they_have_removed(http):
     async def endless(scope, receive, send):
         await send({"type": "http.response.start", "status": 200, "headers": []})
         streams["open"] += 1
@@ -147,7 +149,7 @@ async def test_callers_end_their_streams_under_a_key_that_only_they_have_removed
         endless.release, cluster.app = release, endless
         await cluster.serve(await cluster.join("alice", OLD, NEW))
         caller = await cluster.join("caller", OLD, NEW)
-        client = await cluster.client_of(caller)
+        client = await cluster.client_of(caller, http)
         blocking = cluster.enter_context(
             httpx2.Client(transport=GroupTransport(caller, GROUP), timeout=LIMIT)
         )
@@ -160,5 +162,5 @@ async def test_callers_end_their_streams_under_a_key_that_only_they_have_removed
         await caller.use_key(NEW.id)
         await caller.remove_key(OLD.id, force=True)
         errors = await outcomes
-        assert list(map(type, errors)) == [httpx2.ReadError, httpx2.ReadError, TimeoutError]
+        assert list(map(type, errors)) == [http.ReadError, httpx2.ReadError, TimeoutError]
         assert all("key of this connection has been removed" in str(error) for error in errors[:2])
