@@ -23,6 +23,8 @@ HIDDEN = "<hidden: looks like a literal key>"
 MAX_DURATION_LENGTH = 100
 """Longer text is rejected without being matched."""
 
+TRUE_WORDS, FALSE_WORDS = ("yes", "true", "on", "1"), ("no", "false", "off", "0")
+
 _SPELLINGS = {
     "1e-6": "us µs μs usec usecs microsecond microseconds",
     "1e-3": "ms msec msecs millis millisecond milliseconds",
@@ -34,7 +36,6 @@ _SPELLINGS = {
 _UNITS = {unit: seconds for seconds, units in _SPELLINGS.items() for unit in units.split()}
 _TERM = re.compile(rf"([0-9]+(?:\.[0-9]*)?|\.[0-9]+) *({'|'.join(_UNITS)})(?![a-z]) *")
 _TERMS = re.compile(f"(?:{_TERM.pattern})+")
-_TRUE, _FALSE = ("yes", "true", "on", "1"), ("no", "false", "off", "0")
 
 
 def quoted(value: object) -> str:
@@ -87,9 +88,9 @@ def parse_timeout(value: object, what: str) -> float:
 def parse_boolean(value: object, what: str) -> bool:
     """Parse yes/no, true/false, on/off or 1/0, in any case."""
     word = value.strip().lower() if isinstance(value, str) else value
-    if word not in (*_TRUE, *_FALSE, True, False):
+    if word not in (*TRUE_WORDS, *FALSE_WORDS, True, False):
         raise InvalidValue(f"{what} must be 'yes' or 'no', got {quoted(value)}")
-    return word in (*_TRUE, True)
+    return word in (*TRUE_WORDS, True)
 
 
 def parse_preset(value: object) -> str:

@@ -200,7 +200,7 @@ def node(  # noqa: PLR0913  (one argument per option)
 ) -> None:
     """Run one node until it is interrupted, and print its events.
 
-    URL is a gossip:// URL. It replaces the environment variables, and flags override both.
+    URL is a gossip:// URL. Flags override its settings, and those override the environment variables.
 
     The first line shows the address and node id. Ctrl-C, SIGTERM or SIGHUP leaves all groups, with exit
     status 0.

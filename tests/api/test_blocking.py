@@ -252,9 +252,9 @@ def test_several_threads_can_use_one_coordinator() -> None:
         assert len(other.get_groups().get(LIMIT)) == 30
 
 
-def test_config_overrides_the_preset() -> None:
+def test_config_takes_the_place_of_the_preset() -> None:
     config = gg.Config.local().but(convergence_deadline=0.5)
-    coordinator = get_coordinator("gossip:///config?preset=wan", "host-0", config=config)
+    coordinator = get_coordinator("gossip:///config", "host-0", config=config)
     assert coordinator._settings.config is config
     with pytest.raises(gg.InvalidValue, match="must be a Config"):
         get_coordinator("gossip://", "host-0", config="lan")  # type: ignore[arg-type]

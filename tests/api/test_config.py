@@ -6,8 +6,8 @@ from dataclasses import FrozenInstanceError, fields
 
 import pytest
 
-from gossipgroups.api.arguments import check_settings
 from gossipgroups.config import DATAGRAM_BYTES, MAY_BE_ZERO, PRESETS, Config
+from gossipgroups.discovery.precedence import resolve_settings
 from gossipgroups.errors import GossipError, InvalidValue
 
 
@@ -82,5 +82,4 @@ def test_error_lists_unknown_fields() -> None:
 
 @pytest.mark.parametrize(("value", "expected"), [("no", False), ("True", True), (None, False), (1, True)])
 def test_start_alone_argument_accepts_text(value, expected):
-    arguments = {"bind": ":0", "advertise": None, "seeds": (), "cluster": "c", "join_timeout": 1}
-    assert check_settings("a", config=Config(), start_alone=value, **arguments).start_alone is expected
+    assert resolve_settings(None, {"start_alone": value}).url.start_alone is expected

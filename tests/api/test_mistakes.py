@@ -144,7 +144,7 @@ def test_play_names_the_variable_that_has_seeds_for_real_hosts(monkeypatch, is_e
 
     with pytest.warns(RuntimeWarning, match="no cluster formed") as caught:
         Schedule(("a", "b")).play(program, always=lambda running: True, within=5)
-    assert ("GOSSIPGROUPS_SEEDS too, so unset it" in str(caught[0].message)) == is_exported
+    assert ("GOSSIPGROUPS_SEEDS, so unset it" in str(caught[0].message)) == is_exported
 
 
 def test_objects_show_their_state(coordinator):

@@ -59,8 +59,8 @@ def test_url_sets_every_config_field():
 
 
 def test_url_fields_apply_to_the_config_argument():
-    # probe_timeout=2 would be out of range for the URL's own preset.
-    config = settings("gossip://?preset=local&probe_timeout=2s", config=Config.wan()).config
+    # probe_timeout=2 would be out of range for the default preset.
+    config = settings("gossip://?probe_timeout=2s", config=Config.wan()).config
     assert config == Config.wan().but(probe_timeout=2)
 
 
@@ -88,11 +88,6 @@ def test_blank_seeds_do_not_start_a_new_cluster(seeds):
     with pytest.raises(InvalidValue, match="'seeds' is empty"):
         get_coordinator(seeds=seeds)
     assert settings(seeds=[]).seeds == ()
-
-
-def test_seeds_in_both_url_and_argument_are_rejected():
-    with pytest.raises(InvalidValue, match="both in the URL and as an argument"):
-        get_coordinator("gossip://a", seeds=["b"])
 
 
 async def test_trio_arguments_accept_addresses_and_durations():
@@ -132,14 +127,6 @@ def test_advertised_address_comes_from_the_environment(monkeypatch):
         assert coordinator.node.address.host == "127.0.0.9"
 
 
-def test_url_ignores_the_environment_and_seeds_argument_overrides_it(monkeypatch):
-    before = settings("gossip://")
-    for name, value in (("seeds", "not!valid"), ("bind", ":1"), ("cluster", "blue")):
-        monkeypatch.setenv(VARIABLES[name], value)
-    assert settings("gossip://") == before
-    assert settings(seeds="a") == settings("gossip://a/blue?bind=0.0.0.0:1")
-
-
 @pytest.mark.parametrize(("name", "value"), [("seeds", ","), ("seeds", '"a"'), ("bind", "a:b"), ("keys", "")])
 def test_invalid_variable_is_named(name, value, monkeypatch):
     monkeypatch.setenv(VARIABLES[name], value)
@@ -153,38 +140,6 @@ def test_default_member_id_uses_the_pid_of_the_starting_process(monkeypatch):
         pickled = pickle.dumps(get_coordinator(seeds=()))
     with pickle.loads(pickled) as coordinator:  # noqa: S301
         assert coordinator.member_id == coordinator.node.name == f"{socket.gethostname()}-{os.getpid()}"
-
-
-async def test_ignored_keys_variable_is_reported_without_its_value(key_file, monkeypatch, caplog):
-    monkeypatch.setenv("GOSSIPGROUPS_KEYS", KEY.text)
-    get_coordinator(f"gossip://?keys={key_file}")
-    assert not caplog.records
-    assert settings("gossip://").keys is None
-    async with open_coordinator("a", seeds=()) as coordinator:
-        assert coordinator.node.key_ids == ()
-    assert caplog.text.count("GOSSIPGROUPS_KEYS is set, but traffic is not encrypted") == 2
-    assert KEY.text[:12] not in caplog.text
-
-
-@pytest.mark.parametrize("name", ['"prod"', "'prod'", "prod ", "prod\r", "prod # comment", "\ufeffprod"])
-def test_suspicious_cluster_name_is_kept_with_a_warning(name, monkeypatch, caplog):
-    get_coordinator("gossip:///prod-%C3%BC")
-    assert not caplog.records
-    monkeypatch.setenv("GOSSIPGROUPS_CLUSTER", name)
-    assert settings().cluster == name
-    assert [record.cluster for record in caplog.records] == [name]
-
-
-def test_option_in_the_cluster_name_causes_a_warning(caplog):
-    get_coordinator("gossip:///shop&preset=local")
-    assert "'shop&preset=…' appears to contain a URL option" in caplog.text
-
-
-@pytest.mark.parametrize(("name", "warns"), [("SEED", True), ("DRAIN_TIMEOUT", True), ("COLOUR", False)])
-def test_variable_that_resembles_a_setting_causes_a_warning(name, warns, monkeypatch, caplog):
-    monkeypatch.setenv(f"GOSSIPGROUPS_{name}", "1")
-    get_coordinator()
-    assert (f"GOSSIPGROUPS_{name} is ignored" in caplog.text) == warns
 
 
 @pytest.mark.parametrize("seed", range(20))
@@ -201,6 +156,6 @@ def test_misplaced_key_is_never_printed(seed, monkeypatch, caplog):
                 get_coordinator()
             assert key[:12] not in str(caught.value)
     monkeypatch.setenv("GOSSIPGROUPS_CLUSTER", f'"{key}"')
-    get_coordinator()
-    assert "literal key" in caplog.text
-    assert key[:12] not in caplog.text
+    with pytest.raises(InvalidValue, match="literal key") as caught:
+        get_coordinator()
+    assert key[:12] not in str(caught.value) + caplog.text

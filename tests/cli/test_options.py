@@ -22,21 +22,28 @@ def test_flags_and_url_accept_the_same_values():
     assert connection.config == gg.Config.wan().but(listener_port=7946, local_socket=False)
 
 
-def test_flags_override_the_url_which_replaces_the_environment(caplog):
-    connection = connection_of(
-        node_options,
-        *("gossip://a/prod?fanout=7&confirmations=5", "--seeds", "b:1", "--set", "fanout=9"),
-        GOSSIPGROUPS_CLUSTER="blue",
-        GOSSIPGROUPS_KEYS="cluster.keys",
-    )
-    assert (connection.seeds, connection.cluster, connection.keys) == (("b:1",), "prod", None)
-    assert connection.config == gg.Config(fanout=9, confirmations=5)
-    assert "GOSSIPGROUPS_KEYS is set" in caplog.text
+def test_query_only_warns_about_a_variable_that_the_application_may_read(caplog):
+    assert connection_of(observer_options, GOSSIPGROUPS_URL="gossip:///shop").cluster == "default"
+    assert "'GOSSIPGROUPS_URL' is ignored" in caplog.text
 
 
-def test_query_warns_about_a_quoted_cluster_name(caplog):
-    assert connection_of(observer_options, GOSSIPGROUPS_CLUSTER='"prod"').cluster == '"prod"'
-    assert "contains quotes" in caplog.text
+@pytest.mark.parametrize("command", ["node", "check"])
+def test_command_that_starts_or_rehearses_a_node_refuses_ignored_settings(command):
+    result = invoke(command, GOSSIPGROUPS_KEYS_FILE="cluster.keys")
+    assert (result.exit_code, "use GOSSIPGROUPS_KEYS" in result.output) == (2, True)
+    result = invoke(command, "gossip://?use_ssl=True")
+    assert (result.exit_code, "'use_ssl'" in result.output) == (2, True)
+
+
+def test_temporary_node_runs_with_the_combined_settings_and_not_the_variables_again():
+    with gg.get_coordinator("gossip:///guest", "seed", seeds=()) as seed:
+        seed.join_group("workers", create=True).get(LIMIT)
+        seed.answer("workers", "load", lambda sender, value: 3)
+        address = str(address_of(seed))
+        variables = {"SEEDS": address, "BIND": address, "ADVERTISE": "127.0.0.1:1", "PRESET": "local"}
+        environment = {f"GOSSIPGROUPS_{name}": value for name, value in variables.items()}
+        result = invoke("ask", "workers", "load", "gossip:///guest", "--json", **environment)
+    assert result.exit_code == 0, result.output
 
 
 def test_queries_accept_the_url_of_a_running_application():

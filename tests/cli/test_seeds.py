@@ -9,11 +9,15 @@ from gossipgroups import Address, SeedsUnreachable, open_coordinator
 from gossipgroups.cli.check.command import resolve_seeds
 from gossipgroups.cli.options import Connection
 from gossipgroups.cli.query.remote import observe
+from gossipgroups.discovery.precedence import resolve_settings
 from gossipgroups.discovery.seeds import SYSTEM
-from gossipgroups.discovery.url import parse_url
 from gossipgroups.transport.udp.kernel import KernelDatagrams
 from tests.support.nodes import a_peer
 from tests.support.waiting import free_port
+
+
+def connection_to(url):
+    return Connection.from_settings(resolve_settings(url, {}))
 
 
 async def test_observer_does_not_spin_on_closed_port(monkeypatch):
@@ -21,7 +25,7 @@ async def test_observer_does_not_spin_on_closed_port(monkeypatch):
     receive = KernelDatagrams.receive
     monkeypatch.setattr(KernelDatagrams, "receive", lambda self: reads.append(self) or receive(self))
     with pytest.raises(SeedsUnreachable):
-        await observe(Connection.from_url(parse_url(f"gossip://127.0.0.1:{free_port()}?join_timeout=0.3")))
+        await observe(connection_to(f"gossip://127.0.0.1:{free_port()}?join_timeout=0.3"))
     assert len(reads) < 10
 
 
@@ -31,7 +35,7 @@ async def test_observer_does_not_call_a_seed_silent_that_has_sent_its_cookie(mon
 
     monkeypatch.setattr("gossipgroups.cli.query.remote._query", receive_only_a_cookie)
     with pytest.raises(SeedsUnreachable, match="a seed replied"):
-        await observe(Connection.from_url(parse_url("gossip://127.0.0.1")))
+        await observe(connection_to("gossip://127.0.0.1"))
 
 
 async def test_observer_retries_missing_and_stale_answers(monkeypatch):
@@ -43,7 +47,7 @@ async def test_observer_retries_missing_and_stale_answers(monkeypatch):
     monkeypatch.setattr(SYSTEM, "look_up", look_up)
     async with open_coordinator("seed", seeds=()) as seed:
         url = f"gossip://seed:{seed.node.address.port}?join_timeout=30&bind=127.0.0.1:0"
-        assert (await observe(Connection.from_url(parse_url(url)))).node.address == seed.node.address
+        assert (await observe(connection_to(url))).node.address == seed.node.address
 
 
 async def test_check_resolves_concurrently_within_join_timeout(monkeypatch, autojump_clock):

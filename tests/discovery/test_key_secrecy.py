@@ -4,6 +4,7 @@ import errno
 import os
 import struct
 import traceback
+from urllib.parse import quote, unquote
 
 import pytest
 import trio
@@ -139,8 +140,13 @@ def test_variables_of_a_traceback_hold_no_secret(fail, tmp_path, monkeypatch):
 )
 def test_no_repr_or_log_line_shows_a_password(path, caplog):
     caplog.set_level("INFO")
-    shown = [parse_url(f"gossip:///{path}")]
-    if "?" not in path:
-        with gg.get_coordinator(f"gossip:///{path}?local_socket=0", seeds=()) as coordinator:
+    if "?" in path:
+        shown = [parse_url(f"gossip:///{path}")]
+    else:
+        with pytest.raises(gg.InvalidValue) as refusal:
+            gg.get_coordinator(f"gossip:///{path}")
+        url = f"gossip:///{quote(unquote(path), safe='')}?local_socket=0"
+        shown = [refusal.value, parse_url(url)]
+        with gg.get_coordinator(url, seeds=()) as coordinator:
             shown += [coordinator, coordinator._handle.settings]
     assert "hunter2" not in repr(shown) + caplog.text

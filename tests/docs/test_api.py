@@ -40,7 +40,7 @@ def test_leave_reasons_are_described():
 
 
 def test_url_options_are_described():
-    not_options = {"seeds", "cluster", "overrides", "options", "redacted"}
+    not_options = {"seeds", "cluster", "overrides", "options", "stated", "redacted"}
     options = {field.name for field in fields(GossipUrl)} - not_options
     assert options - names_in(gossipgroups.get_coordinator) == set()
 

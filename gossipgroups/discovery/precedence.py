@@ -1,0 +1,91 @@
+"""Combines the sources of a node's settings, for every API and command.
+
+Arguments win over the URL, the URL over the environment, and that over the defaults, setting by setting.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass
+from types import MappingProxyType
+
+from gossipgroups.config import Config
+from gossipgroups.discovery.environment import VARIABLES, check_unread_variables, read_environment
+from gossipgroups.discovery.url import GossipUrl, parse_seeds, parse_url
+from gossipgroups.errors import InvalidValue, hides_variables
+from gossipgroups.logs import logger
+from gossipgroups.parsing import CONFIG_FIELDS, quoted
+from gossipgroups.protocol.keys import PLAIN
+
+
+@dataclass(frozen=True, slots=True)
+class Resolved:
+    """The settings from all sources. `url` has them as if a single URL had given them."""
+
+    url: GossipUrl
+    config: Config
+
+
+@hides_variables
+def resolve_settings(
+    url: str | None,
+    arguments: Mapping[str, object],
+    *,
+    config: Config | None = None,
+    defaults: Mapping[str, object] = MappingProxyType({}),
+    skip: Collection[str] = (),
+    reads_environment: bool = True,
+    is_strict: bool = True,
+) -> Resolved:
+    """Combine the settings. Raises `InvalidValue` or `LimitExceeded`.
+
+    Args:
+        url: A `gossip://` URL. The caller decides what to do about its unknown options.
+        arguments: Overrides for `parse_url`, in which `None` means not given.
+        config: Takes the place of the preset.
+        defaults: Replace those of `GossipUrl`.
+        skip: Settings whose variables do not apply.
+        reads_environment: Whether any variable applies.
+        is_strict: Whether a misnamed variable for the keys, the seeds or the cluster's name is an error.
+    """
+    text = "gossip://" if url is None else url
+    given = {name: value for name, value in arguments.items() if value is not None}
+    if "seeds" in given:  # an iterator can be read only once
+        given["seeds"] = ",".join(parse_seeds(given["seeds"])) or ()
+    explicit = parse_url(text, given)
+    overridden = explicit.stated.union(skip)
+    variables = read_environment(skip=overridden) if reads_environment else {}
+    unstated = {name: value for name, value in defaults.items() if name not in explicit.stated}
+    combined = parse_url(text, {**given, **unstated, **variables})
+    if reads_environment:
+        check_unread_variables(url, combined, overridden, is_strict=is_strict)
+        _warn_if_keys_are_disabled(explicit)
+    return Resolved(combined, _make_config(combined, config, variables))
+
+
+def _warn_if_keys_are_disabled(explicit: GossipUrl) -> None:
+    # The value is not logged, because people put the key itself there by mistake.
+    if explicit.keys == PLAIN.text and os.environ.get(VARIABLES["keys"], "").strip() not in ("", PLAIN.text):
+        logger.warning(
+            "traffic is not encrypted, because keys=plain overrides GOSSIPGROUPS_KEYS; remove keys=plain "
+            "from the URL or the arguments to use the variable"
+        )
+
+
+def _make_config(combined: GossipUrl, base: Config | None, variables: Collection[str]) -> Config:
+    if base is not None and not isinstance(base, Config):
+        raise InvalidValue(f"'config' must be a Config, such as Config.lan(), got {quoted(base)}")
+    if base is not None and "preset" in combined.stated:
+        source = VARIABLES["preset"] if "preset" in variables else "the URL's 'preset'"
+        raise InvalidValue(
+            f"{source} would be ignored, because 'config' takes the place of the preset; remove one of them"
+        )
+    try:
+        return combined.config(base)
+    except InvalidValue as error:
+        # The program's author may not know about the variables.
+        sources = [VARIABLES[name] for name in variables if name == "preset" or name in CONFIG_FIELDS]
+        if not sources:
+            raise
+        raise InvalidValue(f"{error}; the environment sets {', '.join(sources)}") from None
