@@ -1,12 +1,15 @@
 """Run unmodified OpenStack services through a kill, a reload and a healed partition.
 
 Prints the seconds until each item has exactly one worker again. Needs Linux, root, iproute2, nftables and
-postgresql. The hosts are network namespaces without a route out. Logs are kept in build/openstack.
+postgresql. The hosts are network namespaces without a route out. The cluster has a key.
+Logs are kept in build/openstack.
 """
 
+import os
 import re
 import shutil
 import signal
+import tempfile
 import time
 from contextlib import ExitStack
 from importlib.metadata import version
@@ -16,6 +19,7 @@ from urllib.parse import quote, urlsplit
 
 import click
 
+from gossipgroups import Key, KeyFile, KeyRing
 from tests.openstack.plugins import ITEMS
 from tests.openstack.services import ROOT, SERVICES, Instance, configure
 from tests.support.hosts import Lab, missing_requirement
@@ -75,10 +79,12 @@ def run(name, stack):
     lab = stack.enter_context(Lab())
     control, *hosts = lab.hosts(4, "10.66.0.{}/24")
     database = stack.enter_context(running_postgresql("10.66.0.1", control.within))
-    url = f"gossip://{SEEDS}/{name}"
+    keys = KeyFile(Path(stack.enter_context(tempfile.TemporaryDirectory()), "gossip.keys"))
+    keys.write(KeyRing([Key.generate(os.urandom)]))
+    url = f"gossip://{SEEDS}/{name}?keys={keys.path}"
     for seed in [lab.start(host, url, "--bind", ":7946") for host in (control, hosts[0])]:
         seed.wait_for("Started")
-    url += f"?locks={quote(database, safe='')}" if service.has_locks else ""
+    url += f"&locks={quote(database, safe='')}" if service.has_locks else ""
     configure(service, directory, url, database)
 
     def start(label, host, command=service.command):

@@ -1,6 +1,6 @@
 """Run the installed tooz's unmodified tests against this driver: `python -m tests.tooz.suite`.
 
-Fails unless exactly the expected tests are skipped and all others pass. Each run starts its own seed node.
+Fails unless exactly the expected tests are skipped and all others pass. Each run has its own seed and key.
 With --locks, only the lock tests run, and one may be skipped only if the other driver alone skips it too.
 """
 
@@ -11,14 +11,17 @@ import subprocess
 import sys
 import tempfile
 import time
-from contextlib import ExitStack
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from importlib.metadata import version
 from pathlib import Path
+from unittest import mock
 from urllib.parse import quote
 from xml.etree import ElementTree
 
 import click
 
+from gossipgroups import Key, KeyFile, KeyRing
 from sims.partitioner.seed import running_seed
 from tests.tooz.postgresql import running_postgresql
 
@@ -81,7 +84,7 @@ def main(runs: int, processes: int, leader: bool, locks: str | None) -> None:
     failed_runs = 0
     for number in range(1, runs + 1):
         start = time.monotonic()
-        with running_seed() as seed:
+        with _cluster_key(), running_seed() as seed:
             url = f"gossip://{seed}" + ("?leader=advisory" if leader else "")
             if locks:
                 outcomes, skips = _run_locks(processes, url, locks)
@@ -97,6 +100,16 @@ def main(runs: int, processes: int, leader: bool, locks: str | None) -> None:
             click.echo(f"  {fault}")
         failed_runs += bool(faults)
     sys.exit(bool(failed_runs))
+
+
+@contextmanager
+def _cluster_key() -> Iterator[None]:
+    """Give the child processes a new key file."""
+    with tempfile.TemporaryDirectory() as directory:
+        keys = KeyFile(Path(directory, "gossip.keys"))
+        keys.write(KeyRing([Key.generate(os.urandom)]))
+        with mock.patch.dict(os.environ, GOSSIPGROUPS_KEYS=str(keys.path)):
+            yield
 
 
 def _run_locks(processes: int, url: str, driver: str) -> tuple[list[tuple[str, str]], set[str]]:
