@@ -180,6 +180,11 @@ def demo(nodes: int, preset: str, http: str | None, as_json: bool) -> None:
     metavar="N",
     help="With --http: /ready fails while fewer than N nodes are live, this one included.",
 )
+@click.option(
+    "--public-page",
+    is_flag=True,
+    help="With --http: show the live page and the members to every client, instead of only on loopback.",
+)
 @node_options
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object per line.")
 def node(  # noqa: PLR0913  (one argument per option)
@@ -195,6 +200,7 @@ def node(  # noqa: PLR0913  (one argument per option)
     on_change_interval: str | None,
     http: str | None,
     min_nodes: int | None,
+    public_page: bool,
     connection: Connection,
     as_json: bool,
 ) -> None:
@@ -221,6 +227,8 @@ def node(  # noqa: PLR0913  (one argument per option)
         raise click.UsageError("--capabilities requires --group")
     if min_nodes is not None and http is None:
         raise click.UsageError("--min-nodes only affects /ready; serve it with --http")
+    if public_page and http is None:
+        raise click.UsageError("--public-page only affects the live page; serve it with --http")
     if stdin and sys.stdin is None:
         raise click.UsageError("--stdin: standard input is closed")
     if on_change is not None and not (groups or watched):
@@ -236,6 +244,7 @@ def node(  # noqa: PLR0913  (one argument per option)
         stdin=stdin,
         http=http,
         min_nodes=min_nodes or 1,
+        is_page_public=public_page,
         on_change=command,
     )
     run_async(lambda: run_node(settings, connection, as_json))

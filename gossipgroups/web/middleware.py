@@ -1,4 +1,4 @@
-"""ASGI middleware: error containment and protection against DNS rebinding."""
+"""ASGI middleware: error containment, and the limits on who may read the page."""
 
 from __future__ import annotations
 
@@ -10,6 +10,12 @@ from starlette.responses import PlainTextResponse
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from gossipgroups.error_boundary import ErrorBoundary
+
+_PROXY_HEADERS = ("forwarded", "via", "x-forwarded-", "x-real-ip")
+_NOT_LOOPBACK = (
+    "only served to clients on loopback: tunnel with 'ssh -L' or 'kubectl port-forward' and open localhost, "
+    "or start the node with --public-page\n"
+)
 
 
 class ContainErrors:
@@ -54,17 +60,59 @@ class LocalHostsOnly:
 
     def __init__(self, app: ASGIApp, name: str) -> None:
         self._app = app
-        self._names = {"localhost", name.lower()}
+        self._name = name
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Handle one request."""
-        is_local = self._is_local(Headers(scope=scope).get("host", ""))
+        is_local = _has_local_host(Headers(scope=scope), self._name)
         app = self._app if is_local else PlainTextResponse("Invalid host header", 400)
         await app(scope, receive, send)
 
-    def _is_local(self, header: str) -> bool:
-        try:
-            host = urlsplit(f"//{header}").hostname or ""
-            return host in self._names or ip_address(host).is_loopback
-        except ValueError:
-            return False
+
+class LoopbackClientsOnly:
+    """Rejects requests unless a program on this machine has made them for itself.
+
+    A reverse proxy connects from loopback too, and so does a browser that DNS rebinding has misled. Their
+    headers give them away.
+    """
+
+    def __init__(self, app: ASGIApp, name: str) -> None:
+        self._app = app
+        self._name = name
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Handle one request."""
+        headers, client = Headers(scope=scope), scope.get("client")
+        is_forwarded = any(name.startswith(_PROXY_HEADERS) for name in headers)
+        is_on_loopback = client is not None and _is_loopback(client[0])
+        if is_on_loopback and _has_local_host(headers, self._name) and not is_forwarded:
+            await self._app(scope, receive, send)
+        else:
+            await PlainTextResponse(_NOT_LOOPBACK, 403)(scope, receive, send)
+
+
+class PageIsOff:
+    """Answers in place of a route that `make_app` serves only with `page=True`."""
+
+    def __init__(self, app: ASGIApp) -> None:
+        pass
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Handle one request."""
+        await PlainTextResponse("not served: pass page=True to make_app\n", 404)(scope, receive, send)
+
+
+def _has_local_host(headers: Headers, name: str) -> bool:
+    try:
+        host = urlsplit(f"//{headers.get('host', '')}").hostname or ""
+    except ValueError:
+        return False
+    return host in ("localhost", name.lower()) or _is_loopback(host)
+
+
+def _is_loopback(host: str) -> bool:
+    try:
+        # A socket that accepts both IP versions reports IPv4 clients with this prefix.
+        return ip_address(host.removeprefix("::ffff:")).is_loopback
+    except ValueError:
+        return False

@@ -62,14 +62,14 @@ def run(request: pytest.FixtureRequest) -> Callable[[Test], None]:
     async def in_trio(test: Test) -> None:
         with trio.fail_after(3 * LIMIT):
             async with gg.open_coordinator("host-1", seeds=(), config=LOCAL) as coordinator:
-                await test(coordinator, make_app(coordinator))
+                await test(coordinator, make_app(coordinator, page=True))
 
     async def in_asyncio(test: Test) -> None:
         async with (
             asyncio.timeout(3 * LIMIT),
             gg.get_coordinator("gossip:///web?bind=127.0.0.1:0", "host-1", config=LOCAL) as coordinator,
         ):
-            await test(coordinator, make_app(coordinator))
+            await test(coordinator, make_app(coordinator, page=True))
 
     if request.param == "trio":
         return lambda test: trio.run(in_trio, test)
@@ -94,7 +94,10 @@ def test_endpoints_respond_at_the_thread_limit(monkeypatch: pytest.MonkeyPatch) 
         raise RuntimeError("can't start new thread")
 
     async def main() -> None:
-        async with gg.get_coordinator("gossip:///limit", "a") as node, client_of(make_app(node)) as client:
+        async with (
+            gg.get_coordinator("gossip:///limit", "a") as node,
+            client_of(make_app(node, page=True)) as client,
+        ):
             with monkeypatch.context() as patch:
                 patch.setattr(threading.Thread, "start", refuse)
                 for path in ("/live", "/ready", "/members", "/metrics"):
@@ -108,7 +111,7 @@ def test_endpoints_respond_at_the_thread_limit(monkeypatch: pytest.MonkeyPatch) 
 def test_endpoints_return_503_unless_coordinator_is_running() -> None:
     async def main() -> None:
         coordinator = gg.get_coordinator("gossip:///phases", "a")
-        async with client_of(make_app(coordinator)) as client:
+        async with client_of(make_app(coordinator, page=True)) as client:
 
             async def fetch_all() -> list[tuple[int, str]]:
                 responses = [await client.get(path) for path in ("/live", "/ready", "/members", "/metrics")]
@@ -136,7 +139,7 @@ async def test_starting_or_stopping_coordinator_is_live_but_not_ready(
     """The phase transitions themselves are tested in `test_stats.py`."""
     coordinator = gg.get_coordinator("gossip:///phases", "a")
     monkeypatch.setattr(gg.BlockingCoordinator, "phase", phase)
-    async with client_of(make_app(coordinator)) as client:
+    async with client_of(make_app(coordinator, page=True)) as client:
         assert (await client.get("/live")).status_code == live
         response = await client.get("/ready")
         assert (response.status_code, response.text) == ready
@@ -162,7 +165,7 @@ def test_invalid_coordinator_and_groups_are_rejected() -> None:
 def test_app_can_be_mounted_in_fastapi() -> None:
     coordinator = gg.get_coordinator("gossip:///mounted", "a")
     host = FastAPI()
-    host.mount("/gossip", make_app(coordinator))
+    host.mount("/gossip", make_app(coordinator, page=True))
 
     async def main() -> None:
         async with coordinator, client_of(host) as client:
@@ -178,7 +181,7 @@ def test_app_can_be_mounted_in_fastapi() -> None:
 def test_mounted_app_follows_the_coordinator_that_a_function_returns(internal_errors, caplog):
     host = FastAPI()
     host.state.coordinator = None
-    host.mount("/gossip", make_app(lambda: host.state.coordinator))
+    host.mount("/gossip", make_app(lambda: host.state.coordinator, page=True))
 
     async def main():
         async with client_of(host) as client:
@@ -425,7 +428,7 @@ def test_state_size_is_bounded() -> None:
                 for number in range(MAX_GROUPS + 5):
                     await coordinator.create_group(f"g{number:03}", wait=False)
                 await coordinator.settle()
-                reader = Reader(make_app(coordinator))
+                reader = Reader(make_app(coordinator, page=True))
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(reader.run)
                     await wait_for(lambda: reader.states, "a state")
@@ -456,7 +459,7 @@ def test_restarted_process_is_not_shown_as_dead() -> None:
 
 async def test_forked_child_reports_stopped(monkeypatch: pytest.MonkeyPatch) -> None:
     async with gg.open_coordinator("host-1", seeds=(), config=LOCAL) as coordinator:
-        reader = Reader(make_app(coordinator))
+        reader = Reader(make_app(coordinator, page=True))
         with monkeypatch.context() as patch:
             patch.setattr(NodeHandle, "is_forked", True)
             async with trio.open_nursery() as nursery:

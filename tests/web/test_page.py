@@ -15,12 +15,11 @@ import httpx
 import pytest
 from selenium import webdriver
 from selenium.webdriver.support.ui import WebDriverWait
-from starlette.applications import Starlette
 
 import gossipgroups as gg
 from gossipgroups.formatting.text import printable
 from gossipgroups.runtime.call_counts import MAX_RECENT, OUTCOMES
-from gossipgroups.web.server import Server, guard
+from gossipgroups.web.server import Server
 from tests.cli.test_commands import ESCAPES, IN_A_TERMINAL, running
 from tests.support.browser import WAIT, chromium, console_messages, emulate
 from tests.support.waiting import address_of, free_port, wait_until
@@ -342,13 +341,6 @@ def test_server_defaults_to_loopback(address: str, caplog: pytest.LogCaptureFixt
         assert urlsplit(url).hostname in ("127.0.0.1", "::1")
         assert get(f"{url}ready").status_code == 200
     assert not [item for item in caplog.records if item.levelno >= logging.WARNING]
-
-
-def test_non_loopback_address_logs_a_warning(caplog: pytest.LogCaptureFixture) -> None:
-    app = Starlette()
-    guard(app, "192.0.2.1", "http://192.0.2.1:8080/")
-    assert "http://192.0.2.1:8080/ exposes the names, addresses and capabilities" in caplog.text
-    assert app.user_middleware == [], "its valid host names are unknown, so none can be rejected"
 
 
 def test_node_serves_http_until_shutdown() -> None:

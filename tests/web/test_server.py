@@ -124,8 +124,9 @@ def test_node_is_not_ready_below_min_nodes():
     assert (reply.status_code, reply.text) == (503, "too few live nodes: 1 of the required 3\n")
 
 
-def test_min_nodes_requires_http():
-    result = CliRunner().invoke(gossipgroups, ["node", "--min-nodes", "3"])
+@pytest.mark.parametrize("flags", [["--min-nodes", "3"], ["--public-page"]])
+def test_flags_of_the_server_require_http(flags):
+    result = CliRunner().invoke(gossipgroups, ["node", *flags])
     assert result.exit_code == 2
     assert "serve it with --http" in result.output
 
@@ -147,7 +148,7 @@ def test_handler_error_fails_only_its_request(coordinator, internal_errors, path
 
 
 async def test_client_disconnect_is_not_an_internal_error(coordinator, internal_errors):
-    reader = Reader(make_app(coordinator))
+    reader = Reader(make_app(coordinator, page=True))
     reader._send = Mock(side_effect=ConnectionResetError)
     with trio.fail_after(LIMIT), pytest.raises((ConnectionResetError, ExceptionGroup)):
         await reader.run()
@@ -166,7 +167,7 @@ def test_server_crash_is_logged_and_membership_continues(coordinator, monkeypatc
 def test_open_page_does_not_block_host_shutdown(coordinator, monkeypatch):
     """sse-starlette cannot detect the shutdown of a server in another thread."""
     monkeypatch.setattr("gossipgroups.web.app.PAGE_STREAM_SECONDS", 0.5)
-    host = Starlette(routes=[Mount("/gossip", make_app(coordinator))])
+    host = Starlette(routes=[Mount("/gossip", make_app(coordinator, page=True))])
     server = uvicorn.Server(uvicorn.Config(host, log_config=None, ws="none"))
     with socket.create_server(("127.0.0.1", 0)) as listener:
         url = f"http://127.0.0.1:{listener.getsockname()[1]}/gossip/events?renew"

@@ -194,7 +194,7 @@ class Demo:
     async def _start(self, name: str, seed: str | None) -> None:
         seed_options = ["--alone"] if seed is None else ["--seeds", self._children[seed].address]
         if self._http is not None and name == self._names[1]:  # the first is killed, the last is stopped
-            seed_options += ["--http", self._http]
+            seed_options += ["--http", self._http, "--public-page"]  # its members have no secrets
         child = Child(name, self._receive)
         arguments = ["--member-id", name, "--cluster", self._cluster, "--preset", self._preset]
         await child.start(

@@ -1,0 +1,99 @@
+"""Who may read the live page and the members."""
+
+import subprocess
+import sys
+
+import httpx
+import pytest
+from starlette.responses import PlainTextResponse
+
+import gossipgroups as gg
+from gossipgroups.web import make_app
+from gossipgroups.web.middleware import LoopbackClientsOnly
+from tests.cli.test_commands import running
+from tests.support.waiting import LIMIT
+from tests.web.test_app import client_of
+from tests.web.test_page import a_coordinator, get
+
+PUBLIC, PRIVATE = ("live", "ready", "metrics"), ("", "members", "events")
+
+
+async def test_make_app_reveals_no_address_or_capability_by_default():
+    with a_coordinator("a") as coordinator:
+        coordinator.join_group("g", {"token": "secret"}, create=True).get()
+        async with client_of(make_app(coordinator)) as client:
+            replies = {path: await client.get(f"/{path}") for path in PUBLIC + PRIVATE}
+        address = str(coordinator.node.address)
+    assert [reply.status_code for reply in replies.values()] == [200] * 3 + [404] * 3
+    assert "page=True" in replies["members"].text
+    assert not [path for path, reply in replies.items() if "secret" in reply.text or address in reply.text]
+
+
+def test_page_must_be_a_boolean():
+    with pytest.raises(gg.InvalidValue, match="'page' must be True or False, got 'false'"):
+        make_app(lambda: None, page="false")
+
+
+@pytest.mark.parametrize(
+    ("client", "headers", "status"),
+    [
+        ("127.0.0.1", {}, 200),
+        ("::1", {"host": "[::1]:8080"}, 200),
+        ("::ffff:127.0.0.1", {}, 200),
+        ("127.0.0.1", {"host": "web-1:8080"}, 200),
+        ("192.0.2.1", {}, 403),
+        ("::ffff:192.0.2.1", {}, 403),
+        ("127.0.0.1", {"host": "rebound.example.org"}, 403),
+        ("127.0.0.1", {"X-Forwarded-For": "192.0.2.1"}, 403),
+        ("127.0.0.6", {"X-Forwarded-Proto": "http"}, 403),
+        ("127.0.0.1", {"Forwarded": "for=192.0.2.1"}, 403),
+    ],
+)
+async def test_only_direct_clients_on_loopback_are_admitted(client, headers, status):
+    transport = httpx.ASGITransport(LoopbackClientsOnly(PlainTextResponse(), "Web-1"), client=(client, 1))
+    async with httpx.AsyncClient(transport=transport) as http:
+        assert (await http.get("http://localhost/", headers=headers)).status_code == status
+
+
+WILDCARD = f"""
+import os, sys
+from http.client import HTTPConnection
+from gossipgroups.web.server import Server
+
+def status(host, port, path, **headers):
+    connection = HTTPConnection(host, port)
+    connection.request("GET", "/" + path, headers={{"Host": "localhost"}} | headers)
+    return connection.getresponse().status
+
+os.environ["FORWARDED_ALLOW_IPS"] = "*"
+outside, claim = sys.argv[1], {{"X-Forwarded-For": "127.0.0.1"}}
+for port, wildcard in enumerate(("0.0.0.0", "[::]"), 8080):
+    server = Server(f"{{wildcard}}:{{port}}")
+    assert status("127.0.0.1", port, "") == status(outside, port, "live") == 200
+    for path in {PRIVATE}:
+        assert status(outside, port, path) == status(outside, port, path, **claim) == 403, path
+    server.stop()
+
+server = Server("0.0.0.0:8082", is_page_public=True)
+assert status(outside, 8082, "") == 200
+server.stop()
+"""
+
+
+@pytest.mark.long
+def test_node_on_a_wildcard_shows_its_page_only_on_loopback_unless_it_is_public(lab):
+    host = lab.host()
+    subprocess.run([*host.within, "ip", "address", "add", "192.0.2.1/32", "dev", "lo"], check=True)
+    command = [*host.within, sys.executable, "-c", WILDCARD, "192.0.2.1"]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=LIMIT, check=False)
+    assert done.returncode == 0, done.stderr
+    [warning] = done.stderr.splitlines()
+    assert warning.startswith("http://0.0.0.0:8082/ exposes the names")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("flags", "status"), [((), 403), (("--public-page",), 200)])
+def test_flag_admits_a_reverse_proxy(flags, status):
+    with running("node", "--alone", "--http", "0", "--json", *flags) as node:
+        reply = get(node.event("Serving")["url"] + "members", **{"X-Forwarded-For": "192.0.2.1"})
+    assert reply.status_code == status
