@@ -56,7 +56,7 @@ async def idle_cost(keys: KeyRing | None, nodes: int, seconds: float) -> tuple[f
         opened: list[Coordinator] = []
         for number in range(nodes):
             seeds = [str(peer.node.address) for peer in opened[:1]]
-            coordinator = open_coordinator(f"n{number}", seeds=seeds, keys=keys, join_timeout=60)
+            coordinator = open_coordinator(f"n{number}", seeds=seeds, keys=keys or "plain", join_timeout=60)
             opened += [await stack.enter_async_context(coordinator)]
         while any(sum(node.status.live for node in peer.nodes()) < nodes for peer in opened):
             await trio.sleep(0.1)

@@ -32,7 +32,7 @@ async def group_of(
 
     `prefix`: command prefixes, assigned round-robin. `binds`: the address of each coordinator.
     `seeds`: shared by all coordinators; defaults to the first coordinator.
-    `keys`: the path of each coordinator's key file, by its name.
+    `keys`: each coordinator's key file or "plain", by its name; defaults to one key for the cluster.
     """
     async with open_cluster(options.preset, f"loopback-{random.getrandbits(48):x}") as cluster:
         workers = await cluster.spawn(len(names), prefix)

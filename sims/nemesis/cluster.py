@@ -85,7 +85,7 @@ class Cluster:
         self._starts = count(1)
         self._keys = scratch / "keys"
         self._keys.touch(0o600)
-        self._keys.write_bytes(base64.b64encode(os.urandom(32)) + b"\n")
+        self._keys.write_bytes(base64.b64encode(os.urandom(32)) if settings.is_encrypted else b"plain")
 
     async def start(self, slot: Slot) -> None:
         """Start a worker, without waiting for it, so that faults also hit its startup."""
@@ -135,7 +135,7 @@ class Cluster:
             library=str(self._libraries.old if is_old else self._libraries.current),
             bind=f"0.0.0.0:{PORT if slot in seeds else 0}",
             seed_file=str(draft.replace(self._scratch / "seeds")),
-            keys=str(self._keys) if settings.is_encrypted else None,
+            keys=str(self._keys),
             slow_file=str(self._scratch / f"{slot.name}.slow"),
         )
 

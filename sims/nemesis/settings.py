@@ -53,7 +53,7 @@ class Settings:
     seed_nodes: int = 3
     """The number of workers that have a fixed port."""
     is_encrypted: bool = True
-    """Without keys, every start logs a warning."""
+    """Otherwise the key file has only `plain`, and every start logs a warning."""
     config: dict[str, Any] = field(default_factory=dict)
     """Changes to `Config.lan()`."""
     lease: float = 3
@@ -113,7 +113,7 @@ class Role:
     bind: str
     seed_file: str
     """Lists the seeds' current addresses, like a DNS name. Fixed ones could all vanish."""
-    keys: str | None
+    keys: str
     slow_file: str
     """While this file exists, its loads do not end."""
 

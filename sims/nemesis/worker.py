@@ -163,8 +163,7 @@ class ThreadWorker(Workload):
 
 
 def _get_coordinator(role: Role, config: gossipgroups.Config) -> gossipgroups.BlockingCoordinator:
-    keys = f"&keys={role.keys}" if role.keys else ""
-    url = f"gossip:///{CLUSTER}?bind={role.bind}&start_alone=yes{keys}"
+    url = f"gossip:///{CLUSTER}?bind={role.bind}&start_alone=yes&keys={role.keys}"
     return gossipgroups.get_coordinator(url, role.name, config=config, seeds=role.read_seeds)
 
 

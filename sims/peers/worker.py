@@ -92,6 +92,6 @@ class Worker:
 
 
 if __name__ == "__main__":
-    logging.disable(logging.WARNING)  # each node would warn that it runs without keys
+    logging.disable(logging.WARNING)  # the faults are deliberate
     Worker(*sys.argv[1:]).run()
     os.killpg(os.getpid(), signal.SIGKILL)

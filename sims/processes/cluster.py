@@ -7,16 +7,19 @@ blocked.
 from __future__ import annotations
 
 import json
+import os
 import signal
 import subprocess
 import sys
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any
 
 import trio
 
+from gossipgroups import Key, KeyFile, KeyRing
 from sims.processes.ledger import Ledger, Record
 from sims.processes.worker import GROUP
 
@@ -127,8 +130,9 @@ class WorkerProcess:
 class Cluster:
     """Worker processes and their coordinators, indexed by name."""
 
-    def __init__(self, preset: str, name: str, ledger: Ledger, nursery: trio.Nursery) -> None:
+    def __init__(self, preset: str, name: str, keys: str, ledger: Ledger, nursery: trio.Nursery) -> None:
         self.name = name
+        self._keys = keys
         self.ledger = ledger
         self.worker_of: dict[str, WorkerProcess] = {}
         self.addresses: dict[str, str] = {}
@@ -155,9 +159,12 @@ class Cluster:
         names: Sequence[str],
         seeds: Sequence[str],
         within: float,
+        *,
+        keys: str | None = None,
         **arguments: object,
     ) -> dict[str, Any]:
-        """Open coordinators in a worker."""
+        """Open coordinators in a worker, by default with the cluster's own key file."""
+        arguments["keys"] = keys or self._keys
         reply = await worker.request("open", within=within, names=names, seeds=seeds, **arguments)
         self.worker_of.update(dict.fromkeys(names, worker))
         self.addresses.update(reply["addresses"])
@@ -217,8 +224,11 @@ class Cluster:
 @asynccontextmanager
 async def open_cluster(preset: str, name: str) -> AsyncIterator[Cluster]:
     """Open an empty cluster, and kill its workers on exit."""
-    async with trio.open_nursery() as nursery:
-        cluster = Cluster(preset, name, Ledger(), nursery)
+    async with AsyncExitStack() as stack:
+        keys = KeyFile(Path(stack.enter_context(TemporaryDirectory()), "cluster.keys"))
+        keys.write(KeyRing([Key.generate(os.urandom)]))
+        nursery = await stack.enter_async_context(trio.open_nursery())
+        cluster = Cluster(preset, name, str(keys.path), Ledger(), nursery)
         try:
             yield cluster
         finally:

@@ -676,7 +676,7 @@ def test_keys_from_url_are_used_and_can_be_rotated(tmp_path: Path) -> None:
         assert second.join_group("workers").get(LIMIT) is True
         assert first.get_members("workers").get(LIMIT) == {"second"}
         keyless = get_coordinator(f"gossip://{address_of(first)}/sealed?join_timeout=0.3", "third")
-        with pytest.raises(gg.SeedsUnreachable):
+        with pytest.raises(gg.InvalidValue, match="without its keys"):
             keyless.start()
 
 

@@ -4,16 +4,14 @@ import json
 import signal
 import threading
 from contextlib import ExitStack
-from unittest.mock import patch
 
 import pytest
 
 import gossipgroups as gg
-from gossipgroups.cli.query.local import LocalNode
 from gossipgroups.protocol.messaging.asker import NO_COMMON_KEY
 from tests.cli.test_commands import CONTROL, SECONDS, invoke, running
 from tests.support.local_socket import wait_for_local_socket
-from tests.support.waiting import address_of, free_port, wait_until
+from tests.support.waiting import address_of, free_port
 
 
 @pytest.fixture
@@ -90,55 +88,18 @@ def test_local_node_that_has_seeds_is_found(options, own_runtime_directory):
     assert json.loads(result.stdout) == [{"member_id": "a", "outcome": "answered", "value": 7}]
 
 
-@pytest.mark.parametrize(("accepts_plain", "seeds"), [(False, ()), (True, ()), (False, None)])
-def test_missing_keys_of_a_local_node_are_reported(accepts_plain, seeds, own_runtime_directory, tmp_path):
+@pytest.mark.parametrize("seeds", [(), None])
+def test_missing_keys_of_a_local_node_are_reported(seeds, own_runtime_directory, tmp_path):
     keys = str(tmp_path / "blue.keys")
-    invoke("keygen", "--out", keys, *["--plain"] * accepts_plain)
+    invoke("keygen", "--out", keys)
     with gg.get_coordinator(f"gossip:///blue?keys={keys}", "a", seeds=seeds) as node:
         node.answer("workers", "echo", lambda sender, value: value)
         node.join_group("workers", create=True).get()
         wait_for_local_socket(address_of(node))
         result = ask("workers", "echo")
-        assert result.exit_code == (0 if accepts_plain else 1), result.stderr
-        assert ("without its keys; pass --keys" in result.stderr) != accepts_plain
+        assert result.exit_code == 1
+        assert f"pass {keys} as keys=, --keys" in result.stderr
         assert ask("workers", "echo", "--keys", keys).exit_code == 0
-
-
-def test_plain_local_seed_is_used_beside_an_encrypted_one(own_runtime_directory, monkeypatch):
-    monkeypatch.setenv("SECRET", invoke("keygen").stdout)
-    with (
-        gg.get_coordinator("gossip:///blue?keys=env:SECRET", "encrypted", seeds=()),
-        gg.get_coordinator("gossip:///blue", "plain", seeds=()) as node,
-    ):
-        node.answer("workers", "echo", lambda sender, value: value)
-        node.join_group("workers", create=True).get()
-        wait_for_local_socket(address_of(node))
-        assert ask("workers", "echo").exit_code == 0
-
-
-def test_encrypted_cluster_is_queried_once(own_runtime_directory, monkeypatch):
-    monkeypatch.setenv("SECRET", invoke("keygen").stdout)
-    with (
-        gg.get_coordinator("gossip:///blue?keys=env:SECRET", "a", seeds=()) as a,
-        gg.get_coordinator(f"gossip://{address_of(a)}/blue?keys=env:SECRET", "b") as b,
-        patch.object(LocalNode, "read", autospec=True, side_effect=LocalNode.read) as read,
-    ):
-        wait_for_local_socket(address_of(b))
-        wait_until(lambda: len(a.nodes()) == len(b.nodes()) == 2, "both nodes to know each other")
-        assert "without its keys" in ask("workers", "echo").stderr
-    assert read.call_count == 1
-
-
-def test_local_seed_that_cannot_list_its_keys_is_still_used(own_runtime_directory, monkeypatch):
-    def read(*_):
-        raise gg.GossipError("no longer running")
-
-    monkeypatch.setattr("gossipgroups.cli.query.local.LocalNode.read", read)
-    with gg.get_coordinator("gossip:///blue", "a", seeds=()) as node:
-        node.answer("workers", "echo", lambda sender, value: value)
-        node.join_group("workers", create=True).get()
-        wait_for_local_socket(address_of(node))
-        assert ask("workers", "echo").exit_code == 0
 
 
 def test_control_characters_and_bytes_in_replies_stay_text(members):

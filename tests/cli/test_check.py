@@ -99,8 +99,8 @@ def test_healthy_cluster_passes_and_is_not_disturbed() -> None:
         }
 
 
-def test_text_output_lists_errors_first() -> None:
-    result = invoke("check", "--seeds", "nobody.invalid")
+def test_text_output_lists_errors_first(keys: Path) -> None:
+    result = invoke("check", "--seeds", "nobody.invalid", "--keys", str(keys))
     assert result.exit_code == 1
     lines = result.stdout.splitlines()
     assert lines[0].startswith("wrong  seed nobody.invalid:7946 does not resolve")
@@ -162,7 +162,7 @@ def test_node_that_missed_a_rotation_is_not_reported_as_hung(keys: Path, tmp_pat
             one.event("NodeJoined", name="two")
             key_file(tmp_path / "new", 2).replace(keys)
             one.event("NodeFailed", name="two")
-            for options in ((), ("--seeds", address)):
+            for options in ((), ("--seeds", address, "--keys", str(keys))):
                 found = check("--ask", "one", *options)
                 assert "hangs" not in found["wrong"]
                 assert any(address in text and "probably lacks the key" in text for text in found["text"])
@@ -176,6 +176,29 @@ def test_node_started_without_keys_is_reported(keys: Path) -> None:
         ready(one)
         assert check("--keys", str(keys))["wrong"] == ["keys"], "should not blame a firewall"
         one.stop()
+
+
+@pytest.mark.parametrize("option", ["--bind", "--advertise", "--seeds"])
+def test_address_beyond_loopback_needs_a_key(option: str) -> None:
+    found = check(option, "0.0.0.0:0" if option == "--bind" else "192.0.2.1:7946")
+    assert any("without a key" in text for text in found["text"][: len(found["wrong"])])
+
+
+@pytest.mark.parametrize("source", ["file", "plain"])
+def test_keys_of_a_local_node_are_borrowed_only_with_its_seeds(source: str, keys: Path) -> None:
+    address, source = f"127.0.0.1:{free_port()}", str(keys) if source == "file" else source
+    with get_coordinator(f"gossip://{address}?bind={address}&keys={source}"):
+        wait_for_local_socket(address)
+        found = check()
+        assert not found["wrong"]
+        assert any(f"a program needs GOSSIPGROUPS_KEYS={source}" in text for text in found["text"])
+        assert not check("--seeds", address, "--keys", source)["wrong"]
+        assert check("--seeds", address)["wrong"] == ["keys"]
+
+
+def test_key_file_that_every_user_can_change_is_reported(keys: Path) -> None:
+    keys.chmod(0o666)
+    assert "keys" in check("--keys", str(keys))["wrong"]
 
 
 def test_port_in_use_is_reported() -> None:

@@ -66,8 +66,6 @@ def test_world_readable_file_is_used_with_one_warning(
         (0o660, None),
         (0o601, None),
         (0o604, "be read by"),
-        (0o602, "be changed by"),
-        (0o666, "be read and changed by"),
     ],
 )
 def test_permission_change_alone_triggers_warning(
@@ -84,6 +82,20 @@ def test_permission_change_alone_triggers_warning(
         warning is not None
     )
     assert bool(caplog.records) == (warning is not None)
+
+
+@pytest.mark.parametrize("mode", [0o602, 0o666, 0o777])
+def test_file_that_every_user_can_change_is_refused_until_that_is_fixed(tmp_path: Path, mode: int) -> None:
+    file = KeyFile(tmp_path / "cluster.keys")
+    file.write(KeyRing([ONE]))
+    file.read()
+    file.write(BOTH)
+    file.path.chmod(mode)
+    for read in file.read, file.changed:
+        with pytest.raises(InvalidValue, match=r"cluster\.keys.* can change it.*chmod 600"):
+            read()
+    file.path.chmod(0o600)
+    assert file.changed() == BOTH
 
 
 @pytest.mark.parametrize(

@@ -66,7 +66,7 @@ def two_hosts(lab: Lab, *options: str) -> tuple[Host, Host]:
 def test_healthy_cluster_passes(lab: Lab, keys: tuple[str, str]) -> None:
     one, other = two_hosts(lab, "--keys", keys[0])
     assert not check(other, *SEED, *BIND, "--keys", keys[0])
-    assert not check(one)
+    assert not check(one, "--keys", keys[0])
 
 
 @pytest.mark.parametrize("where", defer([0, 1], to="extended", keep=[0]))
@@ -121,20 +121,23 @@ def test_rejecting_firewall_is_located(lab: Lab) -> None:
 
 
 @pytest.mark.extended
-def test_wrong_missing_and_unexpected_keys_are_detected(lab: Lab, keys: tuple[str, str]) -> None:
+def test_wrong_missing_and_unexpected_keys_are_detected(lab: Lab, keys: tuple[str, str], monkeypatch) -> None:
     one, other = two_hosts(lab, "--keys", keys[0])
     assert "lacks the key(s)" in check(other, *SEED, "--keys", keys[1])["keys"]
-    assert "--keys" in check(other, *SEED)["keys"]
+    assert "--keys" in check(other, *SEED, "--keys", "plain")["keys"]
+    monkeypatch.delenv("GOSSIPGROUPS_KEYS")
+    assert "without a key" in check(other, *SEED)["keys"]
     assert "10.5.0.2" in check(one)["keys"], "the seed should identify the sender with the wrong key"
-    start(lab, one, "--bind", "0.0.0.0:7947", "--alone", "--cluster", "plain")
+    start(lab, one, "--bind", "0.0.0.0:7947", "--alone", "--cluster", "plain", "--keys", "plain")
     options = ("--seeds", "10.5.0.1:7947", "--cluster", "plain", "--keys", keys[0])
     assert "has no keys" in check(other, *options)["keys"]
 
 
 @pytest.mark.extended
 @pytest.mark.parametrize("has_keys", [False, True])
-def test_wrong_cluster_name_is_detected(lab: Lab, keys: tuple[str, str], has_keys: bool) -> None:
-    options = ("--keys", keys[0]) if has_keys else ()
+def test_wrong_cluster_name_is_detected(lab: Lab, keys: tuple[str, str], has_keys: bool, monkeypatch) -> None:
+    options = ("--keys", keys[0] if has_keys else "plain")
+    monkeypatch.delenv("GOSSIPGROUPS_KEYS")
     one, other = two_hosts(lab, *options)
     assert list(check(other, *SEED, "--cluster", "blue", *options)) == ["cluster"]
     assert "10.5.0.2" in check(one, level="note")["cluster"]

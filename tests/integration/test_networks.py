@@ -31,7 +31,7 @@ OBSERVATION_PERIOD = 6.0
 def keys(request: pytest.FixtureRequest, tmp_path: Path) -> tuple[str, ...]:
     """Command-line options that supply the cluster keys."""
     if request.param == "without keys":
-        return ()
+        return ("--keys", "plain")
     path = tmp_path / "keys"
     path.write_text(b64encode(bytes(range(32))).decode() + "\n")
     path.chmod(0o600)
@@ -332,17 +332,6 @@ def test_start_through_loopback_returns_with_an_address_that_its_peers_can_use(
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
     assert done.stdout.strip() == seed_host.strip("[]")
-
-
-def test_unnamed_cluster_logs_a_warning(lab: Lab) -> None:
-    (host,) = lab.hosts(1, "10.0.0.{}/24")
-    named = lab.start(host, "--bind", "10.0.0.1:0", "--alone", "--cluster", "blue")
-    unnamed = lab.start(host, "--bind", "10.0.0.1:0", "--alone")
-    named.wait_for("Started")
-    unnamed.wait_for("Started")
-    wait_until(lambda: named.errors and unnamed.errors)
-    assert "Also set a cluster name" in unnamed.errors[0]
-    assert "Also set a cluster name" not in named.errors[0]
 
 
 def test_mdns_discovery_needs_no_seed_addresses(lab: Lab, keys: tuple[str, ...]) -> None:

@@ -114,7 +114,7 @@ async def work(folder, name, shards, cleanup, config, **options):
     `options` may hold `store`, `serves`, `drain`, `bind` and `seeds`. The others are options of the job.
     """
     store, serves, running = options.pop("store", None), options.pop("serves", False), {}
-    network = {key: options.pop(key) for key in ("bind", "seeds") if key in options}
+    network = {key: options.pop(key) for key in ("bind", "seeds", "keys") if key in options}
     if "majority" in config:
         options["majority"] = gg.Majority(**config.pop("majority"))
     if drain := options.pop("drain", None):

@@ -12,7 +12,7 @@ from collections import Counter
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from tests.support.releases import PRESENT
+from tests.support.releases import PRESENT, user_key_file
 from tests.support.waiting import LIMIT, wait_until
 
 PROGRAM = Path(__file__).with_name("job_process.py")
@@ -26,7 +26,7 @@ class Workers(ExitStack):
         self.pids = {}
         """The running workers, by name."""
         self._folder, self._count = folder, shards or 1
-        self._arguments = {"shards": shards, "cleanup": cleanup, "config": config}
+        self._arguments = {"shards": shards, "cleanup": cleanup, "config": config, "keys": user_key_file()}
         self._servers = {}
         self._records, self._unread = [], b""
         self._runs = {}

@@ -25,6 +25,7 @@ from typing import Any
 import pytest
 
 import gossipgroups
+from gossipgroups.discovery.default_keys import LocalKey
 from sims.scorecard.archive import CommitUnavailable, extract
 from tests.support.process import Output
 from tests.support.waiting import LIMIT, wait_until
@@ -45,6 +46,13 @@ CONFIG = {
 """Long timeouts, so that a busy machine causes no suspicions. Silence never fails a node, so a killed process
 must be detected by its closed port, which takes about one `probe_period`.
 """
+
+
+def user_key_file() -> str:
+    """Return the path of the key that the checkout takes on loopback. Releases must be given it."""
+    key = LocalKey(has_seeds=True)
+    key.read()
+    return key.path
 
 
 @dataclass(frozen=True)
@@ -215,7 +223,7 @@ class Cluster:
         self.groups: dict[str, dict[str, Any]] = {}
         """The expected members and capabilities of each group."""
         self.log: list[str] = []
-        self._settings = {"cluster": name} | settings
+        self._settings = {"cluster": name, "keys": user_key_file()} | settings
         self._launchers: dict[str, Launcher] = {}
         self._killed: set[str] = set()
         """Ids of killed nodes. No other node may be suspected or declared dead."""

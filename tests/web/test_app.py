@@ -227,7 +227,7 @@ def test_members_endpoint_lists_groups_members_and_nodes(run: Callable[[Test], N
                     "name": "host-1",
                     "status": "alive",
                     "incarnation": 0,
-                    "key_ids": [],
+                    "key_ids": list(coordinator.node.key_ids),
                     "live": True,
                     "busy": False,
                 }

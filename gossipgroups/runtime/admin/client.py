@@ -7,12 +7,13 @@ from __future__ import annotations
 
 import json
 import socket
-import time
 from contextlib import ExitStack
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any
 
+from gossipgroups.clocks import monotonic
 from gossipgroups.errors import GossipError, GroupNotCreated
+from gossipgroups.green_threads import native_socket
 from gossipgroups.runtime.admin.socket import VERSION, has_listener, list_sockets, short_path
 
 if TYPE_CHECKING:
@@ -22,17 +23,17 @@ REPLY_TIMEOUT = 2.0
 """Seconds without a reply after which a process is considered hung."""
 
 
-def query(path: Path, command: Fields) -> list[Fields]:
+def query(path: Path, command: Fields, timeout: float = REPLY_TIMEOUT) -> list[Fields]:
     """Return the rows of one process's reply.
 
     Raises `TimeoutError` if the process hangs, `OSError` if it exits, and `GossipError` if it rejects the
     request.
     """
-    with _send_request(path, command) as connection:
+    with _send_request(path, command, timeout) as connection:
         return _read(connection, command)
 
 
-def query_all(command: Fields) -> tuple[dict[Path, list[Fields]], list[int]]:
+def query_all(command: Fields, timeout: float = REPLY_TIMEOUT) -> tuple[dict[Path, list[Fields]], list[int]]:
     """Return the rows from each socket whose process accepts the request, and the PIDs of hung processes."""
     replies: dict[Path, list[Fields]] = {}
     silent: list[int] = []
@@ -41,17 +42,17 @@ def query_all(command: Fields) -> tuple[dict[Path, list[Fields]], list[int]]:
         pending: list[tuple[Path, int, socket.socket]] = []
         for path, pid in list_sockets().items():
             try:
-                pending.append((path, pid, connections.enter_context(_send_request(path, command))))
+                pending.append((path, pid, connections.enter_context(_send_request(path, command, timeout))))
             except TimeoutError:
                 silent.append(pid)
             except OSError:
                 pass  # the process exited
-        deadline = time.monotonic() + REPLY_TIMEOUT
+        deadline = monotonic() + timeout
         for path, pid, connection in pending:
             try:
-                connection.settimeout(max(0.001, deadline - time.monotonic()))  # 0 would not wait at all
+                connection.settimeout(max(0.001, deadline - monotonic()))  # 0 would not wait at all
                 connection.recv(1, socket.MSG_PEEK)
-                connection.settimeout(REPLY_TIMEOUT)  # it has started replying, so it is not hung
+                connection.settimeout(timeout)  # it has started replying, so it is not hung
                 replies[path] = _read(connection, command)
             except TimeoutError:
                 silent.append(pid)
@@ -60,11 +61,11 @@ def query_all(command: Fields) -> tuple[dict[Path, list[Fields]], list[int]]:
     return replies, sorted(silent)
 
 
-def _send_request(path: Path, command: Fields) -> socket.socket:
+def _send_request(path: Path, command: Fields, timeout: float) -> socket.socket:
     """Send a command to a process. Raises `TimeoutError` if it hangs, and `OSError` if it is gone."""
-    connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+    connection = native_socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
-        connection.settimeout(REPLY_TIMEOUT)
+        connection.settimeout(timeout)
         with short_path(path) as short:
             connection.connect(short)
         connection.sendall(json.dumps(command).encode("ascii") + b"\n")

@@ -71,7 +71,7 @@ class Churn:
         seeds = [scene.binds[random.choice([other for other in self._cluster.worker_of if other != name])]]
         if scene.relay is not None:
             seeds.append(str(scene.relay.address))  # so that its traffic is recorded
-        keys = None if scene.path is None else str(scene.path)
+        keys = "plain" if scene.path is None else str(scene.path)
         await self._cluster.open(worker, [name], seeds, WORKER_TIMEOUT, bind=scene.binds[name], keys=keys)
         await self._cluster.observe([name])
         change, _ = await changed(self._cluster, "joined", name, NAMES, "join", scene.options.limit)

@@ -139,7 +139,7 @@ async def open_scene(options: Options, *, keyed: bool, prefix: Sequence[str] = (
             # Both seeds reach the first node: directly for a fast join, and via the relay for recording.
             relay = await stack.enter_async_context(relaying(binds[0]))
             seeds = [binds[0], str(relay.address)]
-        keys = None if path is None else dict.fromkeys(NAMES, str(path))
+        keys = dict.fromkeys(NAMES, "plain" if path is None else str(path))
         cluster = await stack.enter_async_context(group_of(options, NAMES, prefixes, binds, seeds, keys))
         scene = Scene(options, cluster, network, key, path, binds, prefixes, relay)
         stack.callback(scene.close)

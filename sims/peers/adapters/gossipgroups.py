@@ -24,7 +24,7 @@ class Node:
     def __init__(self, name: str, address: str, report: Report) -> None:
         self.pid = os.getpid()
         self._name = name
-        self._url = f"gossip:///peers?bind={address}"
+        self._url = f"gossip:///peers?bind={address}&keys=plain"  # like the other libraries
         self._report = report
         self._address = address
         self._seeds: list[str] = []
@@ -32,7 +32,7 @@ class Node:
 
     def warm_up(self) -> None:
         """Do the lazy imports, because the peers' nodes already run when `join` is timed."""
-        with get_coordinator("gossip://", self._name, seeds=()):
+        with get_coordinator("gossip://?keys=plain", self._name, seeds=()):
             pass
 
     def join(self, seeds: list[str]) -> None:

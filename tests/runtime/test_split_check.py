@@ -1,0 +1,156 @@
+"""A start is refused if it can see that it would form a second cluster of the same name."""
+
+from __future__ import annotations
+
+import os
+import socket
+import threading
+from contextlib import contextmanager
+
+import pytest
+
+from gossipgroups import PLAIN, InvalidValue, Key, KeyFile, KeyRing, SeedsUnreachable, get_coordinator
+from gossipgroups.runtime import key_file_watch, split_check
+from tests.support.local_socket import wait_for_local_socket
+from tests.support.platforms import private_runtime_directory
+from tests.support.waiting import free_port
+
+pytestmark = [
+    pytest.mark.skipif(not hasattr(socket, "AF_UNIX"), reason="this system has no Unix sockets"),
+    pytest.mark.usefixtures("own_runtime_directory"),
+]
+
+KEYS = {"a": Key(b"a" * 32), "b": Key(b"b" * 32), "p": PLAIN}
+
+
+@pytest.fixture
+def url(tmp_path):
+    """Make a URL whose keys are "automatic", "plain", or a letter of `KEYS` each."""
+
+    def make(keys, start="gossip:///shop?"):
+        if keys in ("automatic", "plain"):
+            return start + ("&keys=plain" if keys == "plain" else "")
+        KeyFile(tmp_path / keys).write(KeyRing(KEYS[letter] for letter in keys))
+        return f"{start}&keys={tmp_path / keys}"
+
+    return make
+
+
+@contextmanager
+def running(url, **options):
+    with get_coordinator(url, "old", **options) as coordinator:
+        wait_for_local_socket(str(coordinator.node.address))
+        yield coordinator
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ("plain", "automatic"),
+        ("plain", "a"),
+        ("a", "automatic"),
+        ("automatic", "a"),
+        ("automatic", "plain"),
+        ("a", "b"),
+    ],
+)
+@pytest.mark.parametrize(
+    "options", [{}, {"seeds": ()}, {"on_ready": print}], ids=["directory", "no directory", "on_ready"]
+)
+def test_start_beside_a_local_node_without_a_common_key_is_refused(url, old, new, options):
+    with (
+        running(url(old), seeds=options.get("seeds")),
+        pytest.raises(InvalidValue, match=rf"cannot join 'old' .*process {os.getpid()}.*GOSSIPGROUPS_KEYS"),
+    ):
+        get_coordinator(url(new, "gossip:///shop?start_alone=yes"), **options).start()
+
+
+@pytest.mark.parametrize(
+    ("old", "new"), [("plain", "plain"), ("plain", "pa"), ("pa", "plain"), ("ab", "b"), ("a", "ba")]
+)
+def test_one_common_key_is_enough(url, old, new):
+    with running(url(old)), get_coordinator(url(new), "new") as coordinator:
+        assert len(coordinator.nodes()) == 2
+
+
+def test_node_of_another_cluster_does_not_matter(url):
+    with running(url("a", "gossip:///other?")), get_coordinator(url("b")) as coordinator:
+        assert len(coordinator.nodes()) == 1
+
+
+def test_node_in_another_network_namespace_does_not_matter(url, monkeypatch):
+    monkeypatch.setattr(split_check, "network_id", lambda: -1)
+    with running(url("a"), seeds=()), get_coordinator(url("b")) as coordinator:
+        assert len(coordinator.nodes()) == 1
+
+
+def test_node_that_waits_for_a_seed_with_the_wrong_key_does_not_block_others(url):
+    address = f"127.0.0.1:{free_port()}"
+    waiting = url("a", f"gossip://127.0.0.1:{free_port()}/shop?bind={address}")
+    with get_coordinator(waiting, on_ready=print):
+        wait_for_local_socket(address)
+        with get_coordinator(url("b")) as coordinator:
+            assert coordinator.phase == "running"
+
+
+def test_start_waits_until_a_local_node_has_reloaded_the_same_file(url, tmp_path, monkeypatch):
+    has_looked, changed, find_rival = threading.Event(), KeyFile.changed, split_check.find_rival
+
+    def find_and_release(*arguments):
+        if rival := find_rival(*arguments):
+            has_looked.set()
+        return rival
+
+    monkeypatch.setattr(key_file_watch, "KEY_FILE_SECONDS", 0.01)
+    monkeypatch.setattr(KeyFile, "changed", lambda file: changed(file) if has_looked.is_set() else None)
+    monkeypatch.setattr(split_check, "find_rival", find_and_release)
+    with running(same := url("a")):
+        KeyFile(tmp_path / "a").write(KeyRing([KEYS["b"]]))
+        with get_coordinator(same, "new") as coordinator:
+            assert (has_looked.is_set(), len(coordinator.nodes())) == (True, 2)
+
+
+def test_local_process_that_hangs_does_not_use_up_the_join_timeout(url, own_runtime_directory, monkeypatch):
+    monkeypatch.setattr(split_check, "QUERY_SECONDS", 1.2)
+    with running(url("a"), seeds=()) as seed, socket.socket(socket.AF_UNIX) as hung:
+        hung.bind(f"{own_runtime_directory}/gossipgroups/{os.getpid()}-00000000.sock")
+        hung.listen()
+        with get_coordinator(url("a", f"gossip://{seed.node.address}/shop?join_timeout=1"), "new") as new:
+            assert len(new.nodes()) == 2
+
+
+@contextmanager
+def elsewhere(url):
+    """Run a seed whose local socket the test cannot see, as if it were on another host."""
+    with get_coordinator(url + "&local_socket=0", "old", seeds=()) as seed, private_runtime_directory():
+        yield seed
+
+
+@pytest.mark.parametrize("is_seed", [True, False], ids=["a seed", "start_alone"])
+def test_node_that_may_start_alone_is_refused_beside_a_seed_without_keys(url, is_seed):
+    own = f"127.0.0.1:{free_port()}"
+    with elsewhere(url("plain")) as old:
+        rest = f",{own}/shop?bind={own}" if is_seed else "/shop?start_alone=yes"
+        with pytest.raises(InvalidValue, match=f"the node at {old.node.address} .* runs without keys"):
+            get_coordinator(url("a", f"gossip://{old.node.address}{rest}")).start()
+
+
+def test_node_without_keys_or_a_local_socket_is_seen_through_the_directory(url):
+    old = get_coordinator(url("plain", "gossip:///shop?local_socket=0"))
+    with old, pytest.raises(InvalidValue, match="runs without keys"):
+        get_coordinator(url("automatic")).start()
+
+
+def test_node_that_needs_a_seed_fails_as_usual(url):
+    with elsewhere(url("plain")) as old, pytest.raises(SeedsUnreachable):
+        get_coordinator(url("a", f"gossip://{old.node.address}/shop?join_timeout=0.5")).start()
+
+
+@pytest.mark.parametrize(("keys", "cluster"), [("plain", "other"), ("b", "shop")])
+def test_ping_in_plaintext_neither_mistakes_nor_alarms_other_nodes(url, keys, cluster):
+    own = f"127.0.0.1:{free_port()}"
+    with (
+        elsewhere(url(keys, f"gossip:///{cluster}?")) as old,
+        get_coordinator(url("a", f"gossip://{old.node.address},{own}/shop?bind={own}")) as new,
+    ):
+        assert [node.stats()["refused"].get("not sealed", 0) for node in (old, new)] == [0, 0]
