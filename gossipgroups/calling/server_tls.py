@@ -73,8 +73,7 @@ class ServerTLS:
 def _requires_key(coordinator: CoordinatorBase) -> bool:
     handle = latest_handle_of(coordinator)
     if (source := handle.settings.keys) is None:
-        # A simulated server publishes what a real one would, with the user's own key.
-        return is_simulated() or handle.keys.ring is not None or not handle.ready.done()
+        return True  # by the user's own key; a simulated server publishes what a real one would
     # A start in the background may not have published its keys yet.
     ring = handle.keys.ring or ring_of(find_keys(source))
     return ring is not None and not ring.accepts_plain

@@ -82,7 +82,7 @@ async def serve(name: str, address: str, seed: str) -> None:
     application = Application(name)
     threading.Thread(target=application.read_modes, daemon=True).start()
     config = uvicorn.Config(application, host=address, port=PORT, lifespan="off", log_level="error")
-    url = f"gossip://{seed}/{CLUSTER}?bind={address}:0"
+    url = f"gossip://{seed}/{CLUSTER}?bind={address}:0&keys=plain"  # HAProxy calls the same port
     async with gossipgroups.get_coordinator(url, name) as coordinator:
         await CheckedServer(config, coordinator, GROUP).serve()
 

@@ -39,7 +39,7 @@ async def post(client: httpx2.AsyncClient, route: str, number: int) -> None:
 
 
 async def send_forever(address: str, rate: float) -> None:
-    url = f"gossip:///{CLUSTER}?bind={address}"
+    url = f"gossip:///{CLUSTER}?bind={address}&keys=plain"
     async with gossipgroups.get_coordinator(url, "caller", seeds=()) as coordinator:
         transport = AsyncGroupTransport(coordinator, GROUP)
         clients = {
