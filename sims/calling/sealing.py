@@ -14,7 +14,7 @@ import ssl
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager, nullcontext
 from typing import Any, NamedTuple
 
@@ -24,7 +24,7 @@ import uvicorn
 import gossipgroups
 from gossipgroups import BlockingCoordinator, Key
 from gossipgroups.calling import AsyncGroupTransport, Clients, GroupTransport, Server
-from gossipgroups.simulator.tables import Table
+from gossipgroups.simulator.tables import Cell, Table
 from sims.calling.cost import Cost
 from sims.processes.cluster import ROOT, WORKER_TIMEOUT, WorkerFailed
 
@@ -174,6 +174,10 @@ def measure(batches: int, batch_size: int) -> Table:
                         cost.transport.append(cpu_time_per_call(sealed, path, headers, times))
                     del cost.plain[0], cost.transport[0]  # these include imports and the first connections
                     rows.append((host, name, *cost.cells()))
+    return table(rows, plain_kib, sealed_kib)
+
+
+def table(rows: Iterable[tuple[Cell, ...]], plain_kib: float, sealed_kib: float) -> Table:
     return Table(
         f"The CPU time of caller and server per call, with {ssl.OPENSSL_VERSION}",
         ("host", "call", "plain, µs", "sealed, µs", "ratio"),

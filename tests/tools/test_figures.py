@@ -6,7 +6,7 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from sims.calling import cost, faults
+from sims.calling import cost, faults, sealing
 from sims.experiments import NAMES, load
 from sims.report.document import names_in, page_of
 from tests.tools import figures
@@ -29,7 +29,7 @@ def test_output_without_the_table_is_an_error():
 
 
 def test_each_marker_has_a_table_and_a_measurement():
-    tables = [cost.table({}, 1, 1), faults.table({}, "2.6", 1, 1)]
+    tables = [cost.table({}, 1, 1), sealing.table([], 1, 1), faults.table({}, "2.6", 1, 1)]
     names = []
     for path in (ROOT / "docs").rglob("*.md"):
         page = path.read_text("utf-8")
