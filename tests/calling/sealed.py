@@ -72,7 +72,7 @@ class App:
 
 
 class Cluster(AsyncExitStack):
-    """Its first node is the seed."""
+    """Its first node is the seed. Without local sockets, nodes may differ in their keys as hosts do."""
 
     def __init__(self):
         super().__init__()
@@ -82,7 +82,7 @@ class Cluster(AsyncExitStack):
         seeds = [str(node.node.address) for node in self.nodes[:1]]
         os.environ[variable := f"KEYS_{self.name}_{name}"] = KeyRing(keys or [OLD]).text
         self.callback(os.environ.pop, variable)
-        url = f"gossip:///{self.name}?bind=127.0.0.1:0&keys=env:{variable}"
+        url = f"gossip:///{self.name}?bind=127.0.0.1:0&local_socket=0&keys=env:{variable}"
         coordinator = get_coordinator(url, name, seeds=seeds)
         self.nodes.append(await self.enter_async_context(coordinator))
         return coordinator
