@@ -9,9 +9,9 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
+from gossipgroups.discovery.key_source import NO_KEYS
 from gossipgroups.errors import InvalidValue
 from gossipgroups.parsing import FALSE_WORDS
-from gossipgroups.protocol.keys import PLAIN
 
 PROTECTION = "protection"
 """The purpose of a switch or credential for TLS or a login. Any keys fulfil it."""
@@ -86,7 +86,7 @@ def _split_words(letters: str) -> list[str]:
 
 def check_foreign_options(options: Mapping[str, object], *, keys: object) -> None:
     """Raise `InvalidValue` unless these unknown options, such as other tooz drivers', are safe to ignore."""
-    has_keys = keys not in (None, PLAIN.text)
+    has_keys = keys not in (None, NO_KEYS)
     for name, value in options.items():
         purpose = purpose_of(name, value)
         if purpose is not None and not (purpose == PROTECTION and has_keys):

@@ -12,11 +12,11 @@ from types import MappingProxyType
 
 from gossipgroups.config import Config
 from gossipgroups.discovery.environment import VARIABLES, check_unread_variables, read_environment
+from gossipgroups.discovery.key_source import NO_KEYS
 from gossipgroups.discovery.url import GossipUrl, parse_seeds, parse_url
 from gossipgroups.errors import InvalidValue, hides_variables
 from gossipgroups.logs import logger
 from gossipgroups.parsing import CONFIG_FIELDS, quoted
-from gossipgroups.protocol.keys import PLAIN
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,7 +66,7 @@ def resolve_settings(
 
 def _warn_if_keys_are_disabled(explicit: GossipUrl) -> None:
     # The value is not logged, because people put the key itself there by mistake.
-    if explicit.keys == PLAIN.text and os.environ.get(VARIABLES["keys"], "").strip() not in ("", PLAIN.text):
+    if explicit.keys == NO_KEYS and os.environ.get(VARIABLES["keys"], "").strip() not in ("", NO_KEYS):
         logger.warning(
             "traffic is not encrypted, because keys=plain overrides GOSSIPGROUPS_KEYS; remove keys=plain "
             "from the URL or the arguments to use the variable"
