@@ -1,0 +1,138 @@
+"""Refuses a start beside the cluster that the same settings selected in 0.11.0.
+
+That release ignored `namespace`, and the variables beside a URL. A rollout would therefore leave the old
+processes in one cluster and the new ones in another, and both would run every job. Only the former cluster
+counts, because unrelated clusters may share a machine, or the DNS name of their seeds.
+"""
+
+# until 0.11.0
+
+from __future__ import annotations
+
+import os
+from collections.abc import Collection
+from contextlib import closing, suppress
+from pathlib import Path
+
+import trio
+
+from gossipgroups.discovery.local_directory import LocalDirectory
+from gossipgroups.discovery.precedence import FormerCluster
+from gossipgroups.discovery.url import shown_cluster
+from gossipgroups.errors import BadPacket, InvalidValue
+from gossipgroups.logs import logger
+from gossipgroups.protocol.ids import NODE_ID_BYTES, WILDCARD_ID, Address, NodeId, Peer
+from gossipgroups.protocol.keys import KeyRing
+from gossipgroups.protocol.node import Node
+from gossipgroups.protocol.wire.codec import pack_section
+from gossipgroups.protocol.wire.header import unpack_header
+from gossipgroups.protocol.wire.messages import NO_COOKIE, Ping, Proof
+from gossipgroups.protocol.wire.outbox import Outbox
+from gossipgroups.protocol.wire.seal import ANY_CLUSTER, make_seal
+from gossipgroups.runtime.admin.client import query_all
+from gossipgroups.runtime.handle import Settings
+from gossipgroups.transport.udp.binding import open_datagrams
+from gossipgroups.transport.udp.interface import Datagrams
+
+PINGS, PING_SECONDS = 3, 0.1
+"""How often a seed is pinged, and the wait after each ping. Together they cover a round trip of `lan`."""
+
+
+async def refuse_former_cluster(settings: Settings, node: Node, bound: Address) -> None:
+    """Raise `InvalidValue` if a node of the former cluster is running. Call it when the join has ended.
+
+    With `on_ready`, wait for local nodes to stop instead, because a server's reload ends them by itself.
+    """
+    if (former := settings.former) is None:
+        return
+    # Without a spare socket or thread, the start goes ahead unchecked.
+    with suppress(OSError, RuntimeError):
+        if former.has_seeds:
+            if seed := await _find_seed(settings, former, node, bound):
+                raise InvalidValue(_explain(settings, former, seed))
+            return
+        is_reported = False
+        while process := await _find_local_node(former, node):
+            if settings.on_ready is None:
+                raise InvalidValue(_explain(settings, former, process))
+            if not is_reported:
+                is_reported = True
+                logger.error(
+                    "coordinator %(coordinator)r cannot finish its start for now: %(why)s",
+                    coordinator=settings.name,
+                    why=_explain(settings, former, process),
+                )
+            await trio.sleep(settings.config.probe_period)
+
+
+def _explain(settings: Settings, former: FormerCluster, witness: str) -> str:
+    return (
+        f"cannot start in cluster {shown_cluster(settings.cluster)!r}, because {witness} still runs in "
+        f"{shown_cluster(former.cluster)!r} without {' and '.join(former.causes)}, which 0.11.0 ignored "
+        "here, and two clusters would run jobs twice; remove that setting to join it, or stop all of its "
+        "nodes first. If it is unrelated, give the name and the seeds as the URL's path and hosts instead"
+    )
+
+
+async def _find_local_node(former: FormerCluster, node: Node) -> str | None:
+    """Describe an old node that this one would have found in the per-user directory, and has not met."""
+    addresses = {str(address) for address in await LocalDirectory(former.cluster).addresses()}
+    if not addresses:
+        return None
+    met = {node_id.hex() for node_id in node.state.live.ids}
+
+    def find() -> str | None:
+        replies, _ = query_all({"show": "coordinators"})
+        for row in (row for rows in replies.values() for row in rows):
+            is_listed = row["cluster"] == former.cluster and row["address"] in addresses
+            is_old_stranger = not row.get("reads_variables") and row["node_id"] not in met
+            if is_listed and is_old_stranger and _has_variables(row["pid"], former.assignments):
+                return f"{row['name']!r} (process {row['pid']})"
+        return None
+
+    return await trio.to_thread.run_sync(find, abandon_on_cancel=True)
+
+
+def _has_variables(pid: int, assignments: Collection[str]) -> bool:
+    """Return whether a process was started with these variables too, and so is our predecessor."""
+    theirs: list[bytes] = []
+    with suppress(OSError):  # only Linux tells
+        theirs = Path(f"/proc/{pid}/environ").read_bytes().split(b"\0")
+    return all(os.fsencode(assignment) in theirs for assignment in assignments)
+
+
+async def _find_seed(settings: Settings, former: FormerCluster, node: Node, bound: Address) -> str | None:
+    """Describe a seed that answers for the former cluster."""
+    met = {node.state.replica.nodes[node_id].address for node_id in node.state.live.ids}
+    silent = [seed for seed in node.seeds if seed not in met]
+    if former.cluster == settings.cluster or node.alone or not silent:
+        return None
+    ring = node.keys if former.has_keys else None
+    with closing(open_datagrams(bound._replace(port=0))) as datagrams:
+        # Every node takes a ping to any cluster for a diagnostic probe, so correct seeds log no warning.
+        listening = await _ping(datagrams, ANY_CLUSTER, ring, silent)
+        others = [address for address, node_id in listening.items() if node_id not in node.state.live]
+        answered = await _ping(datagrams, former.cluster, ring, others) if others else {}
+    return next((f"the seed {address}" for address in answered), None)
+
+
+async def _ping(
+    datagrams: Datagrams, cluster: str, ring: KeyRing | None, seeds: Collection[Address]
+) -> dict[Address, NodeId]:
+    """Return the addresses and ids of the seeds that answer as nodes of this cluster."""
+    me, seal = NodeId(os.urandom(NODE_ID_BYTES)), make_seal(cluster, ring, os.urandom)
+    outbox, answers = Outbox(me, seal), dict[Address, NodeId]()
+    for number in range(PINGS):
+        sections = [pack_section(Proof(NO_COOKIE)), pack_section(Ping(number, 0, 0))]
+        for seed in seeds:
+            outbox.add_together(Peer(WILDCARD_ID, seed), sections)
+        for datagram, address in outbox.drain(lambda room: [], lambda peer: b""):
+            datagrams.send(datagram, address)
+        await trio.sleep(PING_SECONDS)
+        datagrams.refused()  # a pending error would fail the next send
+        for datagram_untrusted, source in datagrams.receive():
+            with suppress(BadPacket):
+                header = unpack_header(seal.open(datagram_untrusted)[0])
+                if header.receiver == me:  # only the ping's receiver knows this random id
+                    answers[source] = header.sender
+    return answers
