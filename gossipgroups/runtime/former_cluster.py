@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Collection
-from contextlib import closing, suppress
+from contextlib import suppress
 from pathlib import Path
 
 import trio
@@ -19,23 +19,13 @@ import trio
 from gossipgroups.discovery.local_directory import LocalDirectory
 from gossipgroups.discovery.precedence import FormerCluster
 from gossipgroups.discovery.url import shown_cluster
-from gossipgroups.errors import BadPacket, InvalidValue
+from gossipgroups.errors import InvalidValue
 from gossipgroups.logs import logger
-from gossipgroups.protocol.ids import NODE_ID_BYTES, WILDCARD_ID, Address, NodeId, Peer
-from gossipgroups.protocol.keys import KeyRing
+from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.node import Node
-from gossipgroups.protocol.wire.codec import pack_section
-from gossipgroups.protocol.wire.header import unpack_header
-from gossipgroups.protocol.wire.messages import NO_COOKIE, Ping, Proof
-from gossipgroups.protocol.wire.outbox import Outbox
-from gossipgroups.protocol.wire.seal import ANY_CLUSTER, make_seal
 from gossipgroups.runtime.admin.client import query_all
 from gossipgroups.runtime.handle import Settings
-from gossipgroups.transport.udp.binding import open_datagrams
-from gossipgroups.transport.udp.interface import Datagrams
-
-PINGS, PING_SECONDS = 3, 0.1
-"""How often a seed is pinged, and the wait after each ping. Together they cover a round trip of `lan`."""
+from gossipgroups.runtime.seed_pings import find_foreign_seed
 
 
 async def refuse_former_cluster(settings: Settings, node: Node, bound: Address) -> None:
@@ -58,7 +48,8 @@ async def refuse_former_cluster(settings: Settings, node: Node, bound: Address) 
             if not is_reported:
                 is_reported = True
                 logger.error(
-                    "coordinator %(coordinator)r cannot finish its start for now: %(why)s",
+                    "coordinator %(coordinator)r has paused its start, and resumes it once this is fixed: "
+                    "%(why)s",
                     coordinator=settings.name,
                     why=_explain(settings, former, process),
                 )
@@ -108,31 +99,5 @@ async def _find_seed(settings: Settings, former: FormerCluster, node: Node, boun
     if former.cluster == settings.cluster or node.alone or not silent:
         return None
     ring = node.keys if former.has_keys else None
-    with closing(open_datagrams(bound._replace(port=0))) as datagrams:
-        # Every node takes a ping to any cluster for a diagnostic probe, so correct seeds log no warning.
-        listening = await _ping(datagrams, ANY_CLUSTER, ring, silent)
-        others = [address for address, node_id in listening.items() if node_id not in node.state.live]
-        answered = await _ping(datagrams, former.cluster, ring, others) if others else {}
-    return next((f"the seed {address}" for address in answered), None)
-
-
-async def _ping(
-    datagrams: Datagrams, cluster: str, ring: KeyRing | None, seeds: Collection[Address]
-) -> dict[Address, NodeId]:
-    """Return the addresses and ids of the seeds that answer as nodes of this cluster."""
-    me, seal = NodeId(os.urandom(NODE_ID_BYTES)), make_seal(cluster, ring, os.urandom)
-    outbox, answers = Outbox(me, seal), dict[Address, NodeId]()
-    for number in range(PINGS):
-        sections = [pack_section(Proof(NO_COOKIE)), pack_section(Ping(number, 0, 0))]
-        for seed in seeds:
-            outbox.add_together(Peer(WILDCARD_ID, seed), sections)
-        for datagram, address in outbox.drain(lambda room: [], lambda peer: b""):
-            datagrams.send(datagram, address)
-        await trio.sleep(PING_SECONDS)
-        datagrams.refused()  # a pending error would fail the next send
-        for datagram_untrusted, source in datagrams.receive():
-            with suppress(BadPacket):
-                header = unpack_header(seal.open(datagram_untrusted)[0])
-                if header.receiver == me:  # only the ping's receiver knows this random id
-                    answers[source] = header.sender
-    return answers
+    seed = await find_foreign_seed(node, bound, silent, former.cluster, ring)
+    return None if seed is None else f"the seed {seed}"
