@@ -31,7 +31,16 @@ class Break:
     """Names as `test_released_api.py` reports them, such as `"Coordinator.settle(group_id)"`."""
 
 
-BREAKS: tuple[Break, ...] = ()
+BREAKS: tuple[Break, ...] = (
+    Break(
+        step="If `Clients` call a `Server`, give `connect` the parameter `tls=None`",
+        samples=("tests/integration/test_example_services.py::test_tasks_of_killed_agent_are_reassigned",),
+    ),
+    Break(
+        step='Read a `Server`\'s port from the capability `"gossipgroups.port"` instead of `"port"`.',
+        samples=("tests/servers/test_called_workers.py::test_worker_finishes_its_conversations",),
+    ),
+)
 
 
 def missing_steps(breaks, changelog, last_release):
