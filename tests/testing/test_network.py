@@ -262,7 +262,7 @@ async def test_real_network_is_restored_after_the_block(autojump_clock: MockCloc
         a = await inside.__aenter__()
     assert current_network.get() is KERNEL
     with pytest.raises(OSError, match=r"cannot bind UDP 10\.0\.0\.1"):
-        async with open_coordinator("b", bind="10.0.0.1:7946", seeds=(), isolation="task"):
+        async with open_coordinator("b", bind="10.0.0.1:7946", seeds=(), keys="plain", isolation="task"):
             pass
     # A coordinator opened inside the block stays on the simulated network.
     await a.create_group("still")
