@@ -151,7 +151,8 @@ def test_wrong_advertise_option_is_detected(lab: Lab, address: str) -> None:
 
 
 @pytest.mark.extended
-def test_running_node_with_wrong_advertised_address_is_detected(lab: Lab) -> None:
+def test_running_node_with_wrong_advertised_address_is_detected(lab: Lab, monkeypatch) -> None:
+    monkeypatch.setenv("GOSSIPGROUPS_KEYS", "plain")  # with a key, such a node fails to start
     _, other = two_hosts(lab)
     start(lab, other, *BIND, *SEED, "--advertise", "10.5.0.2:9")
     assert "10.5.0.2:9" in check(other)["advertise"]
