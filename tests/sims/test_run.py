@@ -22,7 +22,7 @@ from gossipgroups.simulator.summary import Traffic, summarise
 from gossipgroups.simulator.views import Views
 from gossipgroups.testing.latency import Uniform
 from sims import replay as replay_command
-from sims.__main__ import SCRIPTS, main
+from sims.__main__ import main
 from sims.processes.namespaces import unavailable_reason
 from sims.run import speedup
 from sims.run.command import run
@@ -31,6 +31,7 @@ from sims.run.simulate import schedule_of, simulate
 from sims.schedules import BadDocument, dump, load
 from sims.schedules.schedule import begin
 from sims.schedules.steps import Launch
+from sims.scripts.catalogue import SCRIPTS
 from tests.conftest import without_shift
 
 ROOT = Path(__file__).parents[2]
