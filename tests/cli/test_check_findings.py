@@ -31,7 +31,7 @@ from gossipgroups.cli.check.running import (
     diagnose_running,
     diagnose_silent,
 )
-from gossipgroups.cli.check.start import Startup, diagnose_start
+from gossipgroups.cli.check.start import Startup, diagnose_missing_seeds, diagnose_start
 from gossipgroups.config import TARGET_DATAGRAM_BYTES, Config
 from gossipgroups.protocol.ids import Address, NodeId
 from gossipgroups.protocol.keys import Key, KeyRing
@@ -508,6 +508,15 @@ def test_accepted_plaintext_is_noted(key_ids):
         item for item in diagnose_start(start(key_ids=key_ids), None) if item.level is not Level.GOOD
     ]
     assert (finding.cause, "include 'plain'" in finding.text) == (Cause.KEYS, True)
+
+
+@pytest.mark.parametrize(
+    ("address", "seeds", "notes"),
+    [("127.0.0.1:1", [], 1), ("127.0.0.1:1", ["localhost"], 0), (str(HERE), [], 0)],
+)
+def test_node_on_loopback_without_seeds_is_questioned(address, seeds, notes):
+    findings = diagnose_missing_seeds(replace(running(seeds=seeds), address=address))
+    assert [(item.level, item.cause) for item in findings] == [(Level.NOTE, Cause.NOBODY)] * notes
 
 
 def test_hung_process_suppresses_missing_node_error() -> None:
