@@ -222,7 +222,7 @@ class SealedConnection(asyncio.Protocol, asyncio.Transport):
         return False
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
-        """Show no TLS. The caller has asked for `http`, which redirects and cookies must keep."""
+        """Show no TLS, because `CallersScheme` chooses the scheme for each request."""
         return self._socket.get_extra_info(name, default)
 
     def get_protocol(self) -> asyncio.BaseProtocol:

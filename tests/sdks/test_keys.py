@@ -70,6 +70,16 @@ async def test_rotation_loses_no_call_over_http2(serve):
 
 
 @in_asyncio
+async def test_application_sees_the_callers_scheme_over_http2():
+    async with Cluster() as cluster:
+        await serve_uvicorn(cluster, alice := await cluster.join("alice"))
+        client = await cluster.client_of(alice, inner=httpx2.AsyncHTTPTransport(http2=True))
+        for scheme in ("http", "https"):
+            seen = (await client.post(f"{scheme}://agents/")).json()
+            assert (seen["scheme"], seen["version"]) == (scheme, "2")
+
+
+@in_asyncio
 async def test_http2_stream_finishes_while_new_calls_move_to_the_new_key():
     async with Cluster() as cluster:
         await serve_hypercorn(cluster, alice := await cluster.join("alice"))
@@ -148,7 +158,7 @@ async def test_websocket_outlasts_the_switch_but_not_the_removal(implementation,
         ):
             await cluster.switch_to_new_key()
             await connection.send("hello")
-            assert await connection.recv() == "ws hello"
+            assert await connection.recv() == "wss hello"
             await alice.remove_key(OLD.id)
             with pytest.raises(websockets.ConnectionClosedError):
                 await connection.recv()
