@@ -17,9 +17,11 @@ from gossipgroups.calling.keychain import Keychain, credentials_in, name_in_tls
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.keys import Key
 
+UNPROVED = "its connection has not proved the cluster's key"
 UNFIT_TRANSPORT = (
     "a sealed member needs an inner transport that connects to it directly through httpcore, as httpx's own "
-    "does; remove `transport=`, or call admit_anyone() on the member's Server"
+    "does, and that keeps the request's scheme, host and `trace` extension; correct or remove `transport=`, "
+    "or call admit_anyone() on the member's Server"
 )
 
 
@@ -48,6 +50,13 @@ class SealedAttempt:
             self.has_failed_handshake = True
         elif event.endswith(".start_tls.complete") and not self._has_proved_key(info["return_value"]):
             self.is_direct = False
+            return False
+        return True
+
+    def admit_request(self, url: Any) -> bool:
+        """Return whether httpcore may send a request with this URL, by which it has chosen the connection."""
+        if (url.scheme, url.host) != (b"https", self.origin.host.encode("ascii")):
+            self.is_direct = False  # the inner transport has rewritten it, or it is a proxy's CONNECT
             return False
         return True
 
