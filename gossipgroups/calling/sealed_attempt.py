@@ -28,7 +28,16 @@ UNFIT_TRANSPORT = (
 class SealedAttempt:
     """One attempt of a request, which follows the events of httpx's `trace` extension."""
 
-    __slots__ = ("_keychain", "_member", "_protocols", "has_failed_handshake", "is_direct", "key", "origin")
+    __slots__ = (
+        "_has_admitted",
+        "_keychain",
+        "_member",
+        "_protocols",
+        "has_failed_handshake",
+        "is_direct",
+        "key",
+        "origin",
+    )
 
     def __init__(self, keychain: Keychain, member: Member, key: Key, protocols: tuple[str, ...]) -> None:
         self._keychain, self._member, self._protocols = keychain, member, protocols
@@ -36,7 +45,7 @@ class SealedAttempt:
         self.origin = Address(name_in_tls(member.node_id, key), member.address.port)
         self.is_direct = False
         """Whether the inner transport has begun to connect to the member itself."""
-        self.has_failed_handshake = False
+        self.has_failed_handshake = self._has_admitted = False
 
     def steer(self, event: str, info: dict[str, Any]) -> bool:
         """Adjust a step of the connection. Return false if the connection is open, but must not be used."""
@@ -48,9 +57,11 @@ class SealedAttempt:
             replace_tls(info, self._context(), self.origin.host)
         elif event == "connection.start_tls.failed":
             self.has_failed_handshake = True
-        elif event.endswith(".start_tls.complete") and not self._has_proved_key(info["return_value"]):
-            self.is_direct = False
-            return False
+        elif event.endswith(".start_tls.complete"):
+            tls = info["return_value"].get_extra_info("ssl_object")
+            if not self._has_proved_key(tls):
+                self.is_direct = False
+                return False
         return True
 
     def admit_request(self, url: Any) -> bool:
@@ -58,12 +69,23 @@ class SealedAttempt:
         if (url.scheme, url.host) != (b"https", self.origin.host.encode("ascii")):
             self.is_direct = False  # the inner transport has rewritten it, or it is a proxy's CONNECT
             return False
+        self._has_admitted = True
         return True
+
+    def admit_reply(self, response: Any) -> bool:
+        """Return false if a reply has come over a connection that has not proved the key.
+
+        That happens if the inner transport has replaced `trace`, for this request or for an earlier one.
+        """
+        if (stream := response.extensions.get("network_stream")) is None:
+            return True  # a cache or a mock has no connection
+        if (tls := stream.get_extra_info("ssl_object")) is None:
+            return self._has_admitted  # a closed socket no longer shows its TLS
+        return self._has_proved_key(tls)
 
     def _context(self) -> ssl.SSLContext:
         credentials = self._keychain.credentials_for(self.key)
         return credentials.shared_context(ssl.PROTOCOL_TLS_CLIENT, self._protocols)
 
-    def _has_proved_key(self, stream: Any) -> bool:
-        tls = stream.get_extra_info("ssl_object")
+    def _has_proved_key(self, tls: Any) -> bool:
         return credentials_in(tls.context) is not None and tls.server_hostname == self.origin.host

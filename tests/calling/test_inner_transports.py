@@ -1,6 +1,7 @@
 """An inner transport that changes a request cannot silently remove its seal. All on loopback."""
 
 import asyncio
+import ssl
 from contextlib import closing, suppress
 
 import httpx
@@ -8,8 +9,9 @@ import httpx2
 import pytest
 
 from gossipgroups.calling import GroupTransport
+from gossipgroups.calling.certificates import Certificate
 from gossipgroups.calling.choice import SEALED_PORT
-from tests.calling.sealed import GROUP, Cluster, in_asyncio
+from tests.calling.sealed import GROUP, NEW, Cluster, in_asyncio
 from tests.support.waiting import LIMIT
 
 pytestmark = [
@@ -19,7 +21,7 @@ pytestmark = [
 ]
 
 
-async def advertise_impostor(cluster, caller, received):
+async def advertise_impostor(cluster, caller, received, tls=None):
     """Publish a sealed member whose port belongs to a server without the key, and return that port."""
 
     async def answer(reader, writer):
@@ -28,7 +30,7 @@ async def advertise_impostor(cluster, caller, received):
                 received.append(data)
                 writer.write(b"HTTP/1.1 200 OK\r\ncontent-length: 6\r\n\r\nforged")
 
-    server = await cluster.enter_async_context(await asyncio.start_server(answer, "127.0.0.1"))
+    server = await cluster.enter_async_context(await asyncio.start_server(answer, "127.0.0.1", ssl=tls))
     port = server.sockets[0].getsockname()[1]
     await caller.join_group(GROUP, {SEALED_PORT: port}, create=True)
     return port
@@ -79,3 +81,30 @@ async def test_request_through_a_proxy_fails_unsent(http, is_async):
         with pytest.raises(http.ConnectError, match=r"nothing was sent.*directly"):
             await get(cluster, caller, http, is_async, proxy=f"http://127.0.0.1:{port}")
     assert received == []
+
+
+@pytest.mark.parametrize("scheme", ["http", "https"])
+@in_asyncio
+async def test_reply_is_refused_if_the_trace_was_dropped(http, is_async, scheme):
+    def bypass(request):
+        request.url = request.url.copy_with(scheme=scheme, host="127.0.0.1")
+        del request.extensions["trace"]
+
+    Certificate(NEW, "other", "stranger").load_into(tls := ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER))
+    async with Cluster() as cluster:
+        caller, received = await cluster.join("caller"), []
+        await advertise_impostor(cluster, caller, received, tls if scheme == "https" else None)
+        with pytest.raises(http.ProtocolError, match=r"not proved.*sent unprotected.*`trace`"):
+            await get(cluster, caller, http, is_async, bypass, verify=False)
+    assert len(received) == 1
+
+
+@pytest.mark.parametrize("connection", ["keep-alive", "close"])
+@in_asyncio
+async def test_reply_that_the_inner_transport_has_read_is_accepted(http, is_async, connection):
+    def set_header(request):
+        request.headers["connection"] = connection
+
+    async with Cluster() as cluster:
+        await cluster.serve(alice := await cluster.join("alice"))
+        assert (await get(cluster, alice, http, is_async, set_header)).is_success
