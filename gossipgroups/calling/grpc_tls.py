@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import os
 import ssl
 from collections.abc import Sequence
 from importlib import import_module
 from typing import Any
 
-from gossipgroups.calling.keychain import Credentials, Keychain, credentials_in, peer_name_in
+from gossipgroups.calling.keychain import DOMAIN, Credentials, Keychain, credentials_in, peer_name_in
 from gossipgroups.errors import CoordinatorClosed, InvalidValue, hides_variables, shortened
 from gossipgroups.protocol.ids import Address
+from gossipgroups.protocol.keys import Key
 
 
 @hides_variables
@@ -46,6 +48,8 @@ def grpc_channel(
 
 def create_server_credentials(keychain: Keychain) -> Any:
     """Return `grpc.ServerCredentials` that follow the node's keys. gRPC chooses a certificate by its name."""
+    from gossipgroups.calling.certificates import Certificate  # noqa: PLC0415 - see that module
+
     grpc = import_module("grpc")
 
     def read_credentials() -> list[Credentials]:
@@ -58,6 +62,9 @@ def create_server_credentials(keychain: Keychain) -> Any:
     @hides_variables
     def configure(credentials: list[Credentials]) -> Any:
         certificates = [each.certificate for each in credentials]
+        if not certificates:
+            # gRPC refuses an empty list and keeps the previous one, so trust a key that nobody has.
+            certificates = [Certificate(Key.generate(os.urandom), "nobody", DOMAIN)]
         pairs = [(certificate.export_private_key(), certificate.pem) for certificate in certificates]
         authorities = b"".join(certificate.authority_pem for certificate in certificates)
         return grpc.ssl_server_certificate_configuration(pairs, authorities)
@@ -67,8 +74,9 @@ def create_server_credentials(keychain: Keychain) -> Any:
         nonlocal known
         if (current := read_credentials()) == known:
             return None
-        known = current
-        return configure(current)
+        configuration = configure(current)
+        known = current  # only now, so that the next handshake tries again after a failure
+        return configuration
 
     return grpc.dynamic_ssl_server_credentials(
         configure(known), fetch_changes, require_client_authentication=True

@@ -4,6 +4,7 @@ import asyncio
 import socket
 from contextlib import nullcontext
 from importlib import import_module
+from unittest.mock import Mock
 
 import httpx2
 import pytest
@@ -55,6 +56,14 @@ def echo(channel):
     return channel.unary_unary("/Agent/Echo")(b"hello")
 
 
+async def is_admitted(channel):
+    async with channel:
+        try:
+            return await echo(channel) == b"hello"
+        except import_module("grpc").RpcError:
+            return False
+
+
 @pytest.mark.parametrize("serve", [serve_uvicorn, serve_hypercorn])
 @in_asyncio
 async def test_rotation_loses_no_call_over_http2(serve):
@@ -104,13 +113,6 @@ async def test_rotation_loses_no_call_over_grpc():
 
 @in_asyncio
 async def test_grpc_server_admits_only_its_current_keys():
-    async def is_admitted(channel):
-        async with channel:
-            try:
-                return await echo(channel) == b"hello"
-            except grpc.RpcError:
-                return False
-
     async with Cluster() as cluster:
         grpc, alice = import_module("grpc"), await cluster.join("alice", OLD, NEW)
         port, caller = await serve_grpc(cluster, alice), await cluster.join("caller", OLD, NEW)
@@ -130,6 +132,31 @@ async def test_grpc_server_admits_only_its_current_keys():
             False,
             True,
         ]
+
+
+@in_asyncio
+async def test_grpc_server_refuses_its_last_key_once_that_is_removed():
+    async with Cluster() as cluster:
+        port = await serve_grpc(cluster, alice := await cluster.join("alice"))
+        tls = context_of(alice, alice)
+        await alice.add_key(PLAIN)
+        await alice.use_key(PLAIN.id)
+        await alice.remove_key(OLD.id)
+        assert not await is_admitted(grpc_channel("127.0.0.1", port, tls))
+        await alice.add_key(OLD)
+        assert await is_admitted(grpc_channel("127.0.0.1", port, tls))
+
+
+@in_asyncio
+async def test_grpc_server_repeats_a_change_of_keys_that_has_failed(monkeypatch):
+    async with Cluster() as cluster:
+        port = await serve_grpc(cluster, alice := await cluster.join("alice"))
+        await alice.add_key(NEW)
+        tls = context_of(alice, alice, NEW)
+        with monkeypatch.context() as patch:
+            patch.setattr("grpc.ssl_server_certificate_configuration", Mock(side_effect=MemoryError))
+            assert not await is_admitted(grpc_channel("127.0.0.1", port, tls))
+        assert await is_admitted(grpc_channel("127.0.0.1", port, tls))
 
 
 @in_asyncio
