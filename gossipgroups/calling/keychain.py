@@ -138,7 +138,8 @@ class Keychain:
         node_id = self._get_handle().node_id
         for key in self.keys:
             if node_id is not None and name == name_in_tls(node_id, key):
-                # OpenSSL takes the certificate, the authority and ALPN from the new context.
+                # OpenSSL takes the certificate, the authority and ALPN from the new context. The versions,
+                # `verify_mode` and `num_tickets` remain those of the first, which must be as strict.
                 connection.context = self.credentials_for(key).shared_context(
                     ssl.PROTOCOL_TLS_SERVER, protocols
                 )
