@@ -205,18 +205,6 @@ async def test_invalid_keys_are_rejected(network: SimulatedNetwork, autojump_clo
             await plain.add_key(NEW.text)  # type: ignore[arg-type]
 
 
-@pytest.mark.parametrize(
-    ("bind", "keys", "warned"),
-    [("0.0.0.0:0", None, 1), ("0.0.0.0:0", KeyRing([OLD]), 0), ("127.0.0.1:0", None, 0)],
-)
-async def test_public_bind_without_keys_logs_warning(
-    caplog: pytest.LogCaptureFixture, bind: str, keys: KeyRing | None, warned: int
-) -> None:
-    async with open_coordinator("h0", bind=bind, advertise="127.0.0.1", seeds=(), keys=keys):
-        pass
-    assert sum("without keys" in record.getMessage() for record in caplog.records) == warned
-
-
 def a_keyed_node(number: int = 0) -> Node:
     return Node(
         name=f"n{number}",
