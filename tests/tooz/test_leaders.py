@@ -156,7 +156,7 @@ def test_pending_callback_is_dropped_after_losing_leadership(site: Site) -> None
     other_seen = Recorder()
     site.seed.leave_group(PREFIX + GROUP.decode(), "b").get(LIMIT)
     other.watch_elected_as_leader(GROUP, other_seen)
-    other.run_watchers()
+    wait_until(lambda: other.run_watchers() or other_seen, "the other candidate's election")
     assert len(other_seen) == 1
     coordinator.run_watchers()
     assert len(seen) == 0
