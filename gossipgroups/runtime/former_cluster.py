@@ -20,40 +20,25 @@ from gossipgroups.discovery.local_directory import LocalDirectory
 from gossipgroups.discovery.precedence import FormerCluster
 from gossipgroups.discovery.url import shown_cluster
 from gossipgroups.errors import InvalidValue
-from gossipgroups.logs import logger
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.node import Node
 from gossipgroups.runtime.admin.client import query_all
 from gossipgroups.runtime.handle import Settings
-from gossipgroups.runtime.seed_pings import find_foreign_seed
+from gossipgroups.runtime.seed_pings import find_foreign_seed, silent_seeds
 
 
-async def refuse_former_cluster(settings: Settings, node: Node, bound: Address) -> None:
-    """Raise `InvalidValue` if a node of the former cluster is running. Call it when the join has ended.
-
-    With `on_ready`, wait for local nodes to stop instead, because a server's reload ends them by itself.
-    """
+async def find_former_cluster(settings: Settings, node: Node, bound: Address) -> InvalidValue | None:
+    """Return the error for a running node of the former cluster, if any. Call it when the join has ended."""
     if (former := settings.former) is None:
-        return
+        return None
+    witness = None
     # Without a spare socket or thread, the start goes ahead unchecked.
     with suppress(OSError, RuntimeError):
         if former.has_seeds:
-            if seed := await _find_seed(settings, former, node, bound):
-                raise InvalidValue(_explain(settings, former, seed))
-            return
-        is_reported = False
-        while process := await _find_local_node(former, node):
-            if settings.on_ready is None:
-                raise InvalidValue(_explain(settings, former, process))
-            if not is_reported:
-                is_reported = True
-                logger.error(
-                    "coordinator %(coordinator)r has paused its start, and resumes it once this is fixed: "
-                    "%(why)s",
-                    coordinator=settings.name,
-                    why=_explain(settings, former, process),
-                )
-            await trio.sleep(settings.config.probe_period)
+            witness = await _find_seed(settings, former, node, bound)
+        else:
+            witness = await _find_local_node(former, node)
+    return None if witness is None else InvalidValue(_explain(settings, former, witness))
 
 
 def _explain(settings: Settings, former: FormerCluster, witness: str) -> str:
@@ -94,8 +79,7 @@ def _has_variables(pid: int, assignments: Collection[str]) -> bool:
 
 async def _find_seed(settings: Settings, former: FormerCluster, node: Node, bound: Address) -> str | None:
     """Describe a seed that answers for the former cluster."""
-    met = {node.state.replica.nodes[node_id].address for node_id in node.state.live.ids}
-    silent = [seed for seed in node.seeds if seed not in met]
+    silent = silent_seeds(node)
     if former.cluster == settings.cluster or node.alone or not silent:
         return None
     ring = node.keys if former.has_keys else None

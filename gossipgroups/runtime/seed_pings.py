@@ -27,6 +27,12 @@ PINGS, PING_SECONDS = 3, 0.1
 """How often a seed is pinged, and the wait after each ping. Together they cover a round trip of `lan`."""
 
 
+def silent_seeds(node: Node) -> list[Address]:
+    """Return the seeds at whose address the node has no live peer."""
+    met = {node.state.replica.nodes[node_id].address for node_id in node.state.live.ids}
+    return [seed for seed in node.seeds if seed not in met]
+
+
 async def find_foreign_seed(
     node: Node, bound: Address, seeds: Collection[Address], cluster: str, ring: KeyRing | None
 ) -> Address | None:

@@ -122,6 +122,18 @@ def test_old_seed_that_ignores_the_variables_stops_the_start(has_keys, start_old
     assert nodes_seen_by(f"{url}&bind={second}") == {"old", "new"}
 
 
+def test_start_in_the_background_waits_for_the_old_seed(start_old, keys, monkeypatch, caplog):
+    first, second = two_seeds()
+    url, is_ready = f"gossip://{first},{second}?keys={keys}", threading.Event()
+    monkeypatch.setenv("GOSSIPGROUPS_CLUSTER", "shop")
+    old = start_old(f"{url}&bind={first}")
+    with gg.get_coordinator(f"{url}&bind={second}", on_ready=lambda _: is_ready.set()):
+        wait_until(lambda: "has paused its start" in caplog.text, "no pause was logged")
+        assert not is_ready.is_set()
+        old.kill()
+        assert is_ready.wait(LIMIT)
+
+
 def test_old_seed_that_ignores_the_namespace_stops_the_start(start_old, keys):
     first, second = two_seeds()
     url = f"gossip://{first},{second}/cloud?keys={keys}"

@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 import os
+import queue
 import socket
 import threading
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 
 import pytest
 
 from gossipgroups import PLAIN, InvalidValue, Key, KeyFile, KeyRing, SeedsUnreachable, get_coordinator
-from gossipgroups.runtime import key_file_watch, split_check
+from gossipgroups.runtime import joining, key_file_watch, split_check
 from tests.support.local_socket import wait_for_local_socket
 from tests.support.platforms import private_runtime_directory
-from tests.support.waiting import free_port
+from tests.support.waiting import LIMIT, free_port, wait_until
 
 pytestmark = [
     pytest.mark.skipif(not hasattr(socket, "AF_UNIX"), reason="this system has no Unix sockets"),
@@ -54,9 +55,7 @@ def running(url, **options):
         ("a", "b"),
     ],
 )
-@pytest.mark.parametrize(
-    "options", [{}, {"seeds": ()}, {"on_ready": print}], ids=["directory", "no directory", "on_ready"]
-)
+@pytest.mark.parametrize("options", [{}, {"seeds": ()}], ids=["directory", "no directory"])
 def test_start_beside_a_local_node_without_a_common_key_is_refused(url, old, new, options):
     with (
         running(url(old), seeds=options.get("seeds")),
@@ -154,3 +153,44 @@ def test_ping_in_plaintext_neither_mistakes_nor_alarms_other_nodes(url, keys, cl
         get_coordinator(url("a", f"gossip://{old.node.address},{own}/shop?bind={own}")) as new,
     ):
         assert [node.stats()["refused"].get("not sealed", 0) for node in (old, new)] == [0, 0]
+
+
+@contextmanager
+def paused(url, caplog, name="new"):
+    """Start in the background until the log reports a pause. Yields a queue for the nodes seen when ready."""
+    seen = queue.Queue()
+    with get_coordinator(url, name, on_ready=lambda ready: seen.put({node.name for node in ready.nodes()})):
+        wait_until(lambda: f"{name!r} has paused its start" in caplog.text, "no pause was logged")
+        assert seen.empty()
+        yield seen
+    assert caplog.text.count(f"{name!r} has paused its start") == 1
+
+
+def test_workers_that_start_in_the_background_wait_for_the_old_one_to_stop(url, caplog, monkeypatch):
+    monkeypatch.setattr(joining, "DOWNLOAD_GRACE", 0.0)  # the first must not hold up the join of the second
+    with ExitStack() as old:
+        old.enter_context(running(url("plain")))
+        new = url("automatic")
+        with paused(new, caplog) as first, paused(new, caplog, "next") as second:
+            assert first.empty()
+            old.close()
+            assert first.get(timeout=LIMIT) == second.get(timeout=LIMIT) == {"new", "next"}
+
+
+def test_paused_start_joins_the_other_node_once_it_has_a_common_key(url, tmp_path, caplog):
+    with running(url("a")), paused(new := url("b"), caplog) as first, paused(new, caplog, "next") as second:
+        KeyFile(tmp_path / "b").write(KeyRing([KEYS["a"], KEYS["b"]]))
+        assert first.get(timeout=LIMIT) == second.get(timeout=LIMIT) == {"old", "new", "next"}
+
+
+def test_seeds_that_start_in_the_background_wait_for_a_seed_without_keys(url, caplog):
+    one, two = (f"127.0.0.1:{free_port()}" for _ in range(2))
+    with elsewhere(url("plain")) as old:
+        start = url("a", f"gossip://{old.node.address},{one},{two}/shop?")
+        with (
+            paused(f"{start}&bind={one}", caplog) as first,
+            paused(f"{start}&bind={two}", caplog, "next") as second,
+        ):
+            assert first.empty()
+            old.stop()
+            assert first.get(timeout=LIMIT) == second.get(timeout=LIMIT) == {"new", "next"}
