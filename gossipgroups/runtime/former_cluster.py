@@ -62,19 +62,32 @@ async def _find_local_node(former: FormerCluster, node: Node) -> str | None:
         for row in (row for rows in replies.values() for row in rows):
             is_listed = row["cluster"] == former.cluster and row["address"] in addresses
             is_old_stranger = not row.get("reads_variables") and row["node_id"] not in met
-            if is_listed and is_old_stranger and _has_variables(row["pid"], former.assignments):
+            if is_listed and is_old_stranger and _may_have_variables(row["pid"], former.assignments):
                 return f"{row['name']!r} (process {row['pid']})"
         return None
 
     return await trio.to_thread.run_sync(find, abandon_on_cancel=True)
 
 
-def _has_variables(pid: int, assignments: Collection[str]) -> bool:
-    """Return whether a process was started with these variables too, and so is our predecessor."""
-    theirs: list[bytes] = []
-    with suppress(OSError):  # only Linux tells
-        theirs = Path(f"/proc/{pid}/environ").read_bytes().split(b"\0")
-    return all(os.fsencode(assignment) in theirs for assignment in assignments)
+def _may_have_variables(pid: int, assignments: Collection[str]) -> bool:
+    """Return whether a process may have these variables too, and so be our predecessor.
+
+    A variable that this process set after its start, as `load_dotenv` does, would not show there either.
+    """
+    ours, theirs = _initial_variables(os.getpid()), _initial_variables(pid)
+    if ours is None or theirs is None:
+        return True
+    return ours.intersection(map(os.fsencode, assignments)) <= theirs
+
+
+def _initial_variables(pid: int) -> set[bytes] | None:
+    """Return the assignments with which a process was started, or `None` if they are unknown."""
+    try:
+        block = Path(f"/proc/{pid}/environ").read_bytes()
+    except OSError:  # only Linux tells
+        return None
+    is_erased = b"\0\0" in block  # `setproctitle` reuses that memory, and fills the rest with zeros
+    return None if is_erased else set(block.split(b"\0"))
 
 
 async def _find_seed(settings: Settings, former: FormerCluster, node: Node, bound: Address) -> str | None:

@@ -1,5 +1,6 @@
 """Rollouts from 0.11.0, which ignored `namespace` and the variables beside a URL."""
 
+import subprocess
 import sys
 import threading
 from contextlib import ExitStack
@@ -41,9 +42,9 @@ def start_old():
     """Start a process of 0.11.0 with the current variables, and return it."""
     with ExitStack() as stack:
 
-        def start(url, release=None):
+        def start(url, release=None, prelude=""):
             environment = (release or Release.from_git(LAST_RELEASE)).environment
-            process = Process(sys.executable, "-P", "-c", PROGRAM, url, env=environment)
+            process = Process(sys.executable, "-P", "-c", prelude + PROGRAM, url, env=environment)
             stack.callback(process.kill)
             wait_for_local_socket(process.line("127.0.0.1:"))
             return process
@@ -94,12 +95,45 @@ def test_old_local_process_that_is_the_seed_is_joined(start_old, keys, monkeypat
     assert nodes_seen_by(f"gossip://?keys={keys}") == {"old", "new"}
 
 
+LOAD_DOTENV = "import os; os.environ['GOSSIPGROUPS_CLUSTER'] = 'shop'"
+SET_TITLE = """
+import ctypes, os
+start, end = map(int, open("/proc/self/stat").read().rpartition(")")[2].split()[47:49])
+os.environ.update(os.environ)  # like setproctitle, move the variables before erasing them
+ctypes.memset(start, 0, end - start)
+"""
+
+
+def outcome_of_new_process(url, prelude=""):
+    """Return "started", or the error of a process that has the current variables from its beginning."""
+    program = f"{prelude}\nimport gossipgroups\nwith gossipgroups.get_coordinator({url!r}): print('started')"
+    command = [sys.executable, "-P", "-c", program]
+    ended = subprocess.run(
+        command, env=PRESENT.environment, capture_output=True, text=True, timeout=LIMIT, check=False
+    )
+    return ended.stdout.strip() or ended.stderr
+
+
+@needs_proc
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [("", ""), (LOAD_DOTENV, LOAD_DOTENV), (SET_TITLE, ""), (SET_TITLE, SET_TITLE)],
+    ids=["inherited", "dotenv", "old title", "both titles"],
+)
+def test_old_local_process_is_seen_however_it_keeps_its_variables(old, new, start_old, keys, monkeypatch):
+    if old != LOAD_DOTENV:
+        monkeypatch.setenv("GOSSIPGROUPS_CLUSTER", "shop")
+    start_old(url := f"gossip://?keys={keys}", prelude=old)
+    assert "still runs in 'default'" in outcome_of_new_process(url, new)
+
+
+@needs_proc
 def test_unrelated_local_processes_do_not_stop_the_start(start_old, keys, monkeypatch):
     url = f"gossip://?keys={keys}"
     old = start_old(url)
     with monkeypatch.context() as other_service:
         other_service.setenv("GOSSIPGROUPS_CLUSTER", "shop")
-        assert nodes_seen_by(url) == {"new"}
+        assert outcome_of_new_process(url) == "started"
     with pytest.raises(gg.InvalidValue, match="without 'namespace'"):
         nodes_seen_by(f"{url}&namespace=live")
     old.kill()
