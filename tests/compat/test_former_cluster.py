@@ -95,6 +95,16 @@ def test_old_local_process_that_is_the_seed_is_joined(start_old, keys, monkeypat
     assert nodes_seen_by(f"gossip://?keys={keys}") == {"old", "new"}
 
 
+def test_coordinators_for_the_fleet_and_the_machine_keep_their_clusters(start_old, keys, monkeypatch):
+    seed, machine = f"127.0.0.1:{free_port()}", f"gossip:///this-host?keys={keys}"
+    with monkeypatch.context() as before_the_step:
+        for name, value in {"SEEDS": seed, "BIND": seed, "CLUSTER": "shop", "KEYS": keys}.items():
+            before_the_step.setenv(f"GOSSIPGROUPS_{name}", value)
+        start_old("")
+        start_old(machine)
+    assert nodes_seen_by(f"gossip://{seed}/shop?keys={keys}") == nodes_seen_by(machine) == {"old", "new"}
+
+
 LOAD_DOTENV = "import os; os.environ['GOSSIPGROUPS_CLUSTER'] = 'shop'"
 SET_TITLE = """
 import ctypes, os
