@@ -13,7 +13,7 @@ from types import MappingProxyType
 from gossipgroups.config import Config
 from gossipgroups.discovery.environment import VARIABLES, check_unread_variables, read_environment
 from gossipgroups.discovery.key_source import NO_KEYS
-from gossipgroups.discovery.url import GossipUrl, parse_seeds, parse_url
+from gossipgroups.discovery.url import GossipUrl, parse_endpoint, parse_seeds, parse_url
 from gossipgroups.errors import InvalidValue, hides_variables
 from gossipgroups.logs import logger
 from gossipgroups.parsing import CONFIG_FIELDS, quoted
@@ -76,6 +76,8 @@ def resolve_settings(
     if reads_environment:
         check_unread_variables(url, combined, overridden, is_strict=is_strict)
         _warn_if_keys_are_disabled(explicit)
+    if "advertise" in variables:
+        _check_advertised_port(combined.bind, variables["advertise"])
     former = _former_cluster(explicit, combined, variables) if reads_environment and url is not None else None
     return Resolved(combined, _make_config(combined, config, variables), former)
 
@@ -93,6 +95,16 @@ def _former_cluster(
         causes=(*(VARIABLES[name] for name in names), *(["'namespace'"] if explicit.namespace else [])),
         assignments=tuple(f"{VARIABLES[name]}={variables[name]}" for name in names),
     )
+
+
+def _check_advertised_port(bind: str, advertise: str) -> None:
+    # A worker that shares a seed's env file would take that seed for itself, and start alone.
+    if parse_endpoint(advertise, default_port=0)[1] and not parse_endpoint(bind)[1]:
+        raise InvalidValue(
+            f"cannot advertise {advertise.strip()} from GOSSIPGROUPS_ADVERTISE, because this node binds a "
+            "random port; unset the variable if it is meant for another process, remove its port, or bind a "
+            "fixed port with GOSSIPGROUPS_BIND"
+        )
 
 
 def _warn_if_keys_are_disabled(explicit: GossipUrl) -> None:

@@ -178,7 +178,8 @@ def test_options_override_environment_variables() -> None:
 def test_query_commands_ignore_bind_environment_variable() -> None:
     assert connection_of(observer_options, GOSSIPGROUPS_BIND="127.0.0.1:7946").bind is None
     assert connection_of(observer_options, GOSSIPGROUPS_ADVERTISE="pod:7946").advertise is None
-    assert connection_of(node_options, GOSSIPGROUPS_ADVERTISE="pod:7946").advertise == "pod:7946"
+    node = connection_of(node_options, "--bind", ":7946", GOSSIPGROUPS_ADVERTISE="pod:7946")
+    assert node.advertise == "pod:7946"
     assert connection_of(observer_options, "--bind", "127.0.0.1:1").bind == "127.0.0.1:1"
 
 

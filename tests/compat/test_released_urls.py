@@ -101,7 +101,7 @@ def test_released_forms_of_seeds_are_accepted(seed):
         ("GOSSIPGROUPS_BIND", ":7946", "wrong!"),
         ("GOSSIPGROUPS_CLUSTER", "blue", "x" * 256),
         ("GOSSIPGROUPS_KEYS", "env:CLUSTER_KEY", "wrong!"),
-        ("GOSSIPGROUPS_ADVERTISE", "192.0.2.1:7946", "wrong!"),
+        ("GOSSIPGROUPS_ADVERTISE", "192.0.2.1", "wrong!"),
     ],
     ids=["seeds", "bind", "cluster", "keys", "advertise"],
 )

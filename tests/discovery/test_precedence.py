@@ -50,6 +50,8 @@ def sources(*names):
 @given(subsets, subsets, subsets)
 def test_each_setting_comes_from_its_strongest_source(in_arguments, in_url, in_environment):
     arguments, url, environment = sources(in_arguments, in_url, in_environment)
+    if "advertise" in environment:
+        environment["bind"] = VALUES["bind"][2]  # an advertised port needs a fixed one
     expected = resolve_settings(url_with(**environment | url | arguments), {})
     with variables(**environment):
         resolved = resolve_settings(url_with(**url), arguments)
@@ -97,6 +99,17 @@ def test_variables_set_every_field():
 def test_seeds_from_a_variable_choose_the_bind_address():
     with variables(seeds="192.0.2.1"):
         assert resolve_settings("gossip:///shop", {}).url.bind == "0.0.0.0:0"
+
+
+@pytest.mark.parametrize("url", [None, "gossip://seed:7946/shop", "gossip://seed?bind=0.0.0.0:0"])
+def test_advertised_port_from_a_variable_needs_a_fixed_bound_port(url):
+    with variables(advertise="seed:7946"):
+        with pytest.raises(InvalidValue, match="seed:7946 from GOSSIPGROUPS_ADVERTISE"):
+            resolve_settings(url, {})
+        assert resolve_settings(url, {"bind": ":1"}).url.advertise == "seed:7946"
+        assert resolve_settings(url, {"advertise": "worker"}).url.advertise == "worker:0"
+    with variables(advertise="host"):
+        assert resolve_settings(url, {}).url.advertise == "host:0"
 
 
 def test_seed_function_wins_over_the_url_and_the_variable():
