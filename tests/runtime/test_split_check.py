@@ -6,6 +6,8 @@ import os
 import queue
 import socket
 import threading
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 
 import pytest
@@ -107,6 +109,34 @@ def test_start_waits_until_a_local_node_has_reloaded_the_same_file(url, tmp_path
         KeyFile(tmp_path / "a").write(KeyRing([KEYS["b"]]))
         with get_coordinator(same, "new") as coordinator:
             assert (has_looked.is_set(), len(coordinator.nodes())) == (True, 2)
+
+
+def test_one_of_two_nodes_that_start_together_with_different_keys_is_refused(url, monkeypatch):
+    together, looks, find_rival = threading.Barrier(2), Counter(), split_check.find_rival
+
+    def find_in_step(cluster, key_ids):
+        """Let both nodes take their first look, and their second, before either sees the result."""
+        looks[key_ids] += 1
+        if looks[key_ids] > 2:
+            return find_rival(cluster, key_ids)
+        together.wait(LIMIT)
+        rival = find_rival(cluster, key_ids)
+        together.wait(LIMIT)
+        return rival
+
+    monkeypatch.setattr(split_check, "find_rival", find_in_step)
+    monkeypatch.setattr(split_check, "SETTLE_SECONDS", LIMIT)
+    one, two = (f"127.0.0.1:{free_port()}" for _ in range(2))
+    # A seed that never answers makes both wait, however their binds are ordered.
+    with socket.socket(type=socket.SOCK_DGRAM) as mute, ExitStack() as stack, ThreadPoolExecutor() as pool:
+        mute.bind(("127.0.0.1", 0))
+        start = f"gossip://{one},{two},127.0.0.1:{mute.getsockname()[1]}/shop?bind="
+        nodes = [get_coordinator(url(keys, start + own), keys) for keys, own in (("a", one), ("b", two))]
+        starts = [pool.submit(stack.enter_context, node) for node in nodes]
+        [error] = filter(None, (each.exception(LIMIT) for each in starts))
+        [winner] = [node for node in nodes if node.phase == "running"]
+        assert isinstance(error, InvalidValue)
+        assert f"cannot join {winner.node.name!r}" in str(error)
 
 
 def test_local_process_that_hangs_does_not_use_up_the_join_timeout(url, own_runtime_directory, monkeypatch):
