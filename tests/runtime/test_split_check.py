@@ -224,3 +224,12 @@ def test_seeds_that_start_in_the_background_wait_for_a_seed_without_keys(url, ca
             assert first.empty()
             old.stop()
             assert first.get(timeout=LIMIT) == second.get(timeout=LIMIT) == {"new", "next"}
+
+
+@pytest.mark.parametrize(("keys", "advice"), [("automatic", "PrivateTmp"), ("a", "add the key here")])
+def test_seed_with_another_per_user_directory_is_named_as_the_cause(url, keys, advice, caplog):
+    own = f"127.0.0.1:{free_port()}"
+    with elsewhere(url(keys)) as old:
+        with get_coordinator(f"gossip://{old.node.address},{own}/shop?bind={own}", "new"):
+            wait_until(lambda: "'old' dropped" in caplog.text, "no drop was logged")
+        assert advice in next(line for line in caplog.messages if "'old' dropped" in line)
