@@ -34,13 +34,16 @@ _MAX_NAME_LENGTH = 64
 _TYPO_SIMILARITY = 0.75
 """Two swapped letters in a word of four."""
 
+_FAULTS_AT_ENDS = {
+    "quotes": "^[\"'`\u2018\u201c]|[\"'`\u2019\u201d]$",
+    "whitespace at its start or end": r"^\s|\s$",
+}
 _FAULTS_IN_NAMES = {
     "a placeholder that was not expanded": (
         r"\$[({A-Za-z_]|\{.*\}|<.*>|%\(|%(?![0-9A-F]{2})[A-Z_]+%"  # not a percent-encoded byte
     ),
     "a comment": r"(^|\s)#",
-    "quotes": "^[\"'`\u2018\u201c]|[\"'`\u2019\u201d]$",
-    "whitespace at its start or end": r"^\s|\s$",
+    **_FAULTS_AT_ENDS,
     "a URL, or an option that needs '?' before it": r"://|[?&;][^=]*=|^\w+=",
 }
 
@@ -98,3 +101,13 @@ def fault_in_name(name: str) -> str | None:
     if not re.sub("[\udc80-\udcff]", "", name).isprintable():  # those stand for bytes that are not UTF-8
         return "a control character or an invisible one"
     return next((fault for fault, pattern in _FAULTS_IN_NAMES.items() if re.search(pattern, name)), None)
+
+
+def trust_program_name(name: str | bytes | None) -> str | bytes | None:
+    """Return a name that a program has passed as `bytes`, which are exact, unless an env file has altered it.
+
+    No template expands such a name, and a test's id may contain anything that looks like a placeholder.
+    """
+    if not isinstance(name, str) or not name.isprintable():
+        return name
+    return name if any(re.search(fault, name) for fault in _FAULTS_AT_ENDS.values()) else name.encode()

@@ -14,8 +14,9 @@ from urllib.parse import quote
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from tooz import ToozError, coordination
 
-from gossipgroups import Address, InvalidValue
+from gossipgroups import Address, InvalidValue, open_coordinator
 from gossipgroups.discovery.environment import VARIABLES
 from gossipgroups.discovery.precedence import resolve_settings
 
@@ -80,6 +81,23 @@ def test_variable_that_would_lose_anyway_or_is_for_a_field_causes_a_warning(name
     assert f"'GOSSIPGROUPS_{name}' is ignored; did you mean GOSSIPGROUPS_{meant}?" in caplog.text
 
 
+def test_url_in_a_variable_is_harmless_only_if_tooz_gets_it(monkeypatch, caplog):
+    monkeypatch.setenv("GOSSIPGROUPS_URL", url := "gossip:///shop?timeout=30&namespace=live")
+    assert coordination.get_coordinator(url, b"a")._coordinator._settings.cluster == "shop.live"
+    assert not caplog.text
+    for other in ("gossip:///shop?timeout=30", "gossip:///other?namespace=live"):
+        with pytest.raises(ToozError, match="GOSSIPGROUPS_URL"):
+            coordination.get_coordinator(other, b"a")
+
+
+def test_misnamed_variable_for_the_keys_only_warns_once_there_are_keys(caplog):
+    assert resolve(None, {"GOSSIPGROUPS_KEY": "sesame", "GOSSIPGROUPS_KEYS": "file"}).keys == "file"
+    assert "'GOSSIPGROUPS_KEY' is ignored" in caplog.text
+    assert "sesame" not in caplog.text
+    with pytest.raises(InvalidValue, match="'GOSSIPGROUPS_KEY' would be ignored"):
+        resolve(None, {"GOSSIPGROUPS_KEY": "sesame", "GOSSIPGROUPS_KEYS": "plain"})
+
+
 def service_links(service):
     """Return the variables that the kubelet sets for a Service with named ports."""
     links = {"SERVICE_HOST": "10.0.0.1", "SERVICE_PORT": "7946", "PORT": "udp://10.0.0.1:7946"}
@@ -136,6 +154,19 @@ def test_altered_name_is_refused_unless_it_is_encoded(name):
             resolve(**arguments)
     assert resolve(f"gossip:///{quote(name, safe='')}").cluster == name
     assert resolve(cluster=name.encode()).cluster == name
+
+
+@pytest.mark.parametrize("name", ["test_x[<lambda>]", "test_x[{}]", "test_x[$a #b]", "test_x[http://ü?a=b]"])
+async def test_id_of_a_test_is_a_name_that_a_program_may_pass(name):
+    async with open_coordinator("a", cluster=name, seeds=()) as coordinator:
+        assert coordinator._handle.settings.cluster == name
+
+
+@pytest.mark.parametrize("name", ['"shop"', "shop\r", "shop ", "\ufeffshop"])
+async def test_name_that_a_program_passes_on_from_an_env_file_is_still_checked(name):
+    with pytest.raises(InvalidValue, match="percent-encode it"):
+        async with open_coordinator("a", cluster=name, seeds=()):
+            pass
 
 
 def test_error_hides_the_further_lines_that_a_name_has_swallowed():
