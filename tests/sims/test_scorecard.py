@@ -11,6 +11,7 @@ import trio
 from click.testing import CliRunner
 
 from gossipgroups import Config
+from gossipgroups.protocol import node
 from gossipgroups.protocol.swim import prober
 from gossipgroups.protocol.swim.round_trips import RoundTrips
 from gossipgroups.testing import Line, Uniform
@@ -477,5 +478,7 @@ def test_release_reproduces_its_baseline(release, commit, cluster):
     "next one costs a whole backoff, and with `wan` a single further loss exhausts the default timeout",
     raises=AssertionError,
 )
-def test_first_request_of_a_new_node_survives_two_lost_datagrams():
+def test_first_request_of_a_new_node_survives_two_lost_datagrams(monkeypatch):
+    # The advertised version changes every digest, and so acts like another seed.
+    monkeypatch.setattr(node, "NodeRegister", partial(node.NodeRegister, protocols=0x1C))
     assert not [error for meter in play(CLUSTERS["wan24"], seed=2) for error in meter.errors]
