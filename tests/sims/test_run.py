@@ -469,6 +469,7 @@ def test_every_script_is_listed() -> None:
     subprocesses = {
         "sims.calling.member",
         "sims.calling.responder",
+        "sims.calling.sealing",
         "sims.calling.traffic",
         "sims.processes.worker",
         "sims.loopback.flooder",
