@@ -33,6 +33,13 @@ class Break:
 
 BREAKS: tuple[Break, ...] = (
     Break(
+        step="An upgraded node refuses any address but loopback.",
+        samples=(
+            "tests/sdks/test_conversations.py::test_scale_ups_and_rolling_restarts_lose_no_task_and_no_session",
+            "tests/sdks/test_tools.py::test_rolling_restart_loses_no_tool_call_and_waits_for_no_listener",
+        ),
+    ),
+    Break(
         step="If `Clients` call a `Server`, give `connect` the parameter `tls=None`",
         samples=("tests/integration/test_example_services.py::test_tasks_of_killed_agent_are_reassigned",),
     ),
