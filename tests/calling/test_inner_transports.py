@@ -21,6 +21,15 @@ pytestmark = [
 ]
 
 
+async def wait_for_earlier_connections(port):
+    """Queue behind them, because asyncio leaks a connection that it is accepting when its server closes."""
+    reader, writer = await asyncio.open_connection("127.0.0.1", port)
+    with closing(writer):
+        writer.write_eof()
+        await reader.read()
+    await writer.wait_closed()
+
+
 async def advertise_impostor(cluster, caller, received, tls=None):
     """Publish a sealed member whose port belongs to a server without the key, and return that port."""
 
@@ -32,6 +41,8 @@ async def advertise_impostor(cluster, caller, received, tls=None):
 
     server = await cluster.enter_async_context(await asyncio.start_server(answer, "127.0.0.1", ssl=tls))
     port = server.sockets[0].getsockname()[1]
+    if tls is None:
+        cluster.push_async_callback(wait_for_earlier_connections, port)
     await caller.join_group(GROUP, {SEALED_PORT: port}, create=True)
     return port
 
