@@ -4,7 +4,7 @@ Each release has a version of its own, which every node advertises in its regist
 release at a time, so a node has the rules for its own release and for the previous one. An older peer is
 *outdated*: the node may misread its claims, and so run its jobs a second time. Three guards prevent that:
 
-- A start that finds a live outdated node fails (`runtime/joining.py`).
+- A start that finds a live outdated node fails or, with `on_ready`, waits (`runtime/joining.py`).
 - A running node logs an error when one appears, and runs no job while it is live (`jobs/runtime/table.py`).
 - `gossipgroups check` reports it.
 
