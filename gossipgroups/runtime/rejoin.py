@@ -28,7 +28,7 @@ class _SuspendedJoin(NamedTuple):
 
 
 class Rejoiner:
-    """Tracks the groups to rejoin: those with job calls, and those that `Settings.should_rejoin` selects.
+    """Tracks the groups to rejoin: all, unless `Settings.should_rejoin` selects some.
 
     `flush` brings the handle's snapshot up to date and returns the operations that are not applied yet.
     """
@@ -48,12 +48,12 @@ class Rejoiner:
         self._suspended |= self._memberships()
         self._restored.clear()
 
-    def resume(self, has_calls: Callable[[str], bool]) -> list[Operation]:
-        """Return the joins to submit after a renewal. `has_calls` selects the groups with job calls."""
+    def resume(self) -> list[Operation]:
+        """Return the joins to submit after a renewal."""
         should_rejoin, operations = self._handle.settings.should_rejoin, []
         for group, (join, queued) in list(self._suspended.items()):
-            if not (has_calls(group) or (should_rejoin is not None and should_rejoin(group))):
-                continue  # the application may be between two calls
+            if should_rejoin is not None and not should_rejoin(group):
+                continue
             del self._suspended[group]
             if queued is not None and queued.applied.error is not None:
                 continue
