@@ -55,8 +55,8 @@ class Membership:
         - "left": the block has ended.
 
         A partition sets no reason, because the member returns with its node. A reason never changes once it
-        is set. If a renewal of the lease restores the coordinator's own member, the reason is still
-        "expired", and the end of the block still makes that member leave.
+        is set. A renewal of the lease restores the member unless its block has ended. The reason is then
+        still "expired", and the end of the block still makes that member leave.
         """
         self._check_entered()
         return self._ended.result() if self._ended.done() else None
@@ -136,8 +136,7 @@ class Membership:
     def _has_ended_for_good(self) -> bool:
         if not self._ended.done():
             return False
-        may_return = self._ended.result() == "expired" and self._join.member == self._handle.settings.name
-        return self._has_exited or not may_return  # a renewal restores the coordinator's own member
+        return self._has_exited or self._ended.result() != "expired"  # a renewal restores the member
 
     def _forget_leave(self, leave: Future[bool]) -> None:
         if self._handle.leaving.get(self._key) is leave:

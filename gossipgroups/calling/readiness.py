@@ -1,12 +1,14 @@
-"""Makes `/ready` fail while a server stops, so that a load balancer sends its process no new work."""
+"""Makes `/ready` fail while a server stops or its lease has expired, so that a balancer sends it no work."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 from gossipgroups.api.arguments import Name
 from gossipgroups.api.base import latest_handle_of
 from gossipgroups.blocking import BlockingCoordinator
+from gossipgroups.runtime.handle import NodeHandle
 
 _SIGNAL = "signal"
 """The key of the check that outlasts the servers which a signal has stopped."""
@@ -24,8 +26,9 @@ class Readiness:
 
     def begin(self) -> None:
         """Follow a server that has started. That start also shows that the process outlived any signal."""
-        self._checks = latest_handle_of(self._coordinator).readiness_checks
-        self._checks[self] = self._explain_stop
+        handle = latest_handle_of(self._coordinator)
+        self._checks = handle.readiness_checks
+        self._checks[self] = partial(self._explain_unreadiness, handle)
         self._checks.pop(_SIGNAL, None)
 
     def end(self, *, was_signalled: bool) -> None:
@@ -35,5 +38,9 @@ class Readiness:
             self._checks[_SIGNAL] = lambda: reason
         self._checks.pop(self, None)
 
-    def _explain_stop(self) -> str | None:
-        return f"the server of group {self._group!r} is stopping" if self._is_stopping() else None
+    def _explain_unreadiness(self, handle: NodeHandle) -> str | None:
+        if self._is_stopping():
+            return f"the server of group {self._group!r} is stopping"
+        if handle.is_lease_expired:
+            return f"the server has left group {self._group!r} until its expired lease is renewed"
+        return None

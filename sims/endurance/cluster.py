@@ -64,9 +64,8 @@ class Application:
 
     async def _work(self, coordinator: Coordinator, interval: float) -> None:
         coordinator.watch_leave_group(GROUP, lambda event: None)
+        await coordinator.join_group(GROUP, self.heartbeats, create=True)
         while True:
-            # Only a hang leads to a rejoin. Rejoining routinely would hide a lost membership.
-            await coordinator.join_group(GROUP, self.heartbeats, create=True)
             while self.hangs_until is None:
                 self.heartbeats += 1
                 coordinator.renew_lease()

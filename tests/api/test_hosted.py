@@ -177,7 +177,7 @@ async def test_members_return_with_their_node_unless_they_left_meanwhile(autojum
 
 
 @pytest.mark.parametrize("renews_in_block", [True, False])
-async def test_lease_ends_all_members_and_restores_only_the_job_caller(autojump_clock, renews_in_block):
+async def test_lease_ends_all_members_and_restores_those_whose_blocks_last(autojump_clock, renews_in_block):
     async with cluster("a", lease=3) as (_, nursery, a):
         async with a.membership("g") as own, a.membership("g", member_id="x") as hosted:
             nursery.start_soon(gg.run_in_one, a, "g", trio.sleep_forever)
@@ -186,7 +186,7 @@ async def test_lease_ends_all_members_and_restores_only_the_job_caller(autojump_
                 async with a.membership("g", member_id="y"):
                     a.renew_lease()
                     await a.settle()
-                    assert a.get_members("g") == {"a", "y"}
+                    assert a.get_members("g") == {"a", "x", "y"}
         a.renew_lease()
         await a.settle()
         assert a.get_members("g") == set()

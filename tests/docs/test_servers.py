@@ -3,19 +3,13 @@
 import ast
 import asyncio
 import sys
-import time
-import uuid
 from types import SimpleNamespace
 
 import pytest
-import uvicorn
-from starlette.applications import Starlette
 
 from gossipgroups import GossipError, get_coordinator
-from gossipgroups.calling import Server
 from gossipgroups.testing import Schedule
 from tests.docs.test_pages import ROOT, blocks_of
-from tests.support.waiting import LIMIT
 
 LISTINGS = {block.code.partition("\n")[0]: block.code for block in blocks_of(ROOT / "docs" / "servers.md")}
 
@@ -61,28 +55,3 @@ def test_notebook_cell_can_run_again():
         assert coordinators[-1].get_members("agents").get() == {"notebook"}
         kernel.run(names["stack"].aclose())
     assert coordinators[-1].phase == "stopped"
-
-
-@pytest.mark.parametrize("member_id", [None, "hosted"])
-def test_server_rejoins_after_a_hang_but_not_after_its_stop(member_id):
-    exec(LISTINGS["# lease.py"], listing := {})  # noqa: S102 - our own manual
-
-    async def main():
-        coordinator = get_coordinator(f"gossip:///hang-{uuid.uuid4().hex}", "worker", lease=2)
-        config = uvicorn.Config(Starlette(), host="127.0.0.1", port=0, log_config=None)
-        server, events = Server(config, coordinator, "agents", member_id=member_id), asyncio.Queue()
-        coordinator.watch_group("agents", events.put_nowait)
-        async with asyncio.timeout(LIMIT), coordinator:
-            async with server.in_lifespan():
-                staying = listing["stay_member"](coordinator, server, "agents", member_id)
-                renewing = asyncio.create_task(staying)
-                await asyncio.sleep(0)  # lets that task add its watch
-                joined = await events.get()
-                while coordinator.stats()["members"]["agents"]:
-                    time.sleep(0.1)  # the event loop hangs until the lease has expired
-                left, rejoined = await events.get(), await events.get()
-                assert (left.reason, rejoined.capabilities) == ("left", joined.capabilities)
-            assert await coordinator.get_members("agents") == set()
-            renewing.cancel()
-
-    asyncio.run(main())

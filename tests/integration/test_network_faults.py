@@ -727,7 +727,8 @@ async def test_join_renews_expired_lease(cluster: Cluster, autojump_clock: MockC
         if renew:
             b.renew_lease()
             await trio.sleep(LEASE / 2)
-    await wait_for(lambda: len(member_events(cluster.recorders[a], "host-2")) == 6, "all events")
+    expected = 7 if renew else 6  # the last renewal restores the member
+    await wait_for(lambda: len(member_events(cluster.recorders[a], "host-2")) == expected, "all events")
 
 
 async def test_membership_without_lease_never_expires(cluster: Cluster, autojump_clock: MockClock) -> None:
@@ -768,7 +769,7 @@ async def test_join_after_pause_is_ordered_after_lease_expiry(
         joined = trio.current_time()
         assert await b.join_group("others", create=True)
         await trio.sleep_until(joined + LEASE - 0.1)
-        assert groups_of(b, "host-2") == {"others"}
+        assert groups_of(b, "host-2") == {"others", "workers"}
         await trio.sleep_until(joined + LEASE + 1.0)
         assert groups_of(a, "host-2") == groups_of(b, "host-2") == set()
 

@@ -75,7 +75,5 @@ def test_check_reports_an_expired_lease_until_the_member_is_back(own_runtime_dir
         check = invoke("check")
         assert (check.exit_code, "its lease expired" in check.output) == (1, True)
         coordinator.renew_lease()
-        coordinator.get_groups().get(LIMIT)  # it follows the renewal
-        assert "has not joined again" in invoke("check").output
-        coordinator.join_group("g").get(LIMIT)
+        wait_until(lambda: coordinator.get_members("g").get(LIMIT))
         assert "its lease" not in invoke("check").output

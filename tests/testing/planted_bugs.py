@@ -144,18 +144,21 @@ def unhandled_failure(schedule, buggy):
 
 
 def expired_lease(schedule, buggy):
-    """An asyncio worker holds a lease. The bug keeps renewing it after it has expired, but never rejoins."""
+    """An asyncio worker holds a lease. The bug ends its membership block when the lease expires."""
     seen = {}
 
     async def worker(host):
         async with get_coordinator(URL, host, lease=4) as coordinator:
-            await coordinator.join_group(GROUP, create=True)
+            async with coordinator.membership(GROUP) as membership:
+                while membership.reason is None or not buggy:
+                    await work(coordinator, host)
             while True:
-                coordinator.renew_lease()
-                seen[host] = await coordinator.get_members(GROUP)
-                if host not in seen[host] and not buggy:
-                    await coordinator.join_group(GROUP, create=True)
-                await asyncio.sleep(1)
+                await work(coordinator, host)
+
+    async def work(coordinator, host):
+        coordinator.renew_lease()
+        seen[host] = await coordinator.get_members(GROUP)
+        await asyncio.sleep(1)
 
     def all_workers_are_members(up):
         return all(seen.get(host) == up for host in up)

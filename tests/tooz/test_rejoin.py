@@ -3,13 +3,8 @@
 import pytest
 from tooz import coordination
 
-from gossipgroups import Config, GroupNotCreated
-from gossipgroups.protocol.groups.memberships import Memberships
-from gossipgroups.protocol.groups.rules import Join, Leave, Update
 from gossipgroups.runtime.application_lease import Lease
-from gossipgroups.runtime.calls import Operation, Query
-from gossipgroups.runtime.handle import NodeHandle, Settings
-from gossipgroups.runtime.rejoin import Rejoiner
+from gossipgroups.runtime.calls import Query
 from tests.support.waiting import LIMIT, wait_until
 from tests.tooz.site import GROUP, ignore
 
@@ -74,10 +69,17 @@ def test_heartbeat_rejoins_before_the_expiry_timer_fires(worker, leases, caplog)
 
 def test_group_left_while_expired_is_not_rejoined(worker, expire):
     expire()
-    with pytest.raises(coordination.MemberNotJoined):
-        worker.leave_group(GROUP).get(LIMIT)
+    worker.leave_group(GROUP).get(LIMIT)
     worker.heartbeat()
     assert not members(worker)
+
+
+def test_update_while_expired_is_published_by_the_heartbeat(worker, expire):
+    expire()
+    worker.update_capabilities(GROUP, "new").get(LIMIT)
+    assert not members(worker)
+    worker.heartbeat()
+    assert members(worker) == {b"worker": "new"}
 
 
 def test_removal_by_another_process_is_not_undone(site, worker, leases):
@@ -124,23 +126,3 @@ def test_former_leader_does_not_displace_its_successor(site, worker, expire):
     worker.heartbeat()
     assert b"worker" in members(worker)
     assert worker.get_leader(GROUP).get(LIMIT) == b"successor"
-
-
-@pytest.mark.parametrize("is_refused_first", [False, True])
-def test_rejoin_accounts_for_operations_queued_at_expiry(is_refused_first):
-    commands = [
-        Join("kept", "a", b"old"),
-        Update("kept", "a", b"new"),
-        Join("left", "a", b"old"),
-        Leave("left", "a"),
-        Join("missing", "a", b"old"),
-    ]
-    queued = [Operation(command) for command in commands]
-    settings = Settings("a", "", None, (), "test", Config(), 1, should_rejoin=lambda group: True)
-    rejoiner = Rejoiner(NodeHandle(settings), Memberships(b""), lambda: queued)
-    rejoiner.suspend()
-    if is_refused_first:
-        queued[-1].fail(GroupNotCreated("missing"))
-    expected = [Join("kept", "a", b"new"), *([] if is_refused_first else commands[-1:])]
-    assert [operation.command for operation in rejoiner.resume(lambda group: False)] == expected
-    assert rejoiner.resume(lambda group: False) == []

@@ -15,7 +15,6 @@ from typing import Any
 from gossipgroups.cli.check.contacts import Contact, DeliveryError
 from gossipgroups.cli.check.findings import Cause, Finding, error, good, note
 from gossipgroups.cli.check.questions import ProbeKind
-from gossipgroups.errors import name_list
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.keys import PLAIN
 from gossipgroups.runtime.flapping import ADVICE as FLAPPING_ADVICE
@@ -189,12 +188,6 @@ def diagnose_application(name: object, state: Mapping[str, Any]) -> Iterator[Fin
             Cause.HANGS,
             f"{name} has left all groups, because its lease expired: the application hangs, or does not call "
             "renew_lease() often enough. Restart it, or raise lease=",
-        )
-    elif groups := tuple(state.get("expired_groups", ())):
-        yield note(
-            Cause.HANGS,
-            f"{name} left {name_list(groups)} when its lease expired, and has not joined again. A renewal "
-            "rejoins only the groups with jobs, so the application must join the others",
         )
 
 
