@@ -213,6 +213,10 @@ class Health:
         seconds = MAX_STRETCH * self.pause if are_calls_rare else self.pause
         return now < self.paused_at + seconds
 
+    def end_pause(self) -> None:
+        """Let calls try the member at once. Its strikes remain, in case it fails again."""
+        self.pause = 0.0
+
     def record_start(self, now: float) -> None:
         """Note that a call begins."""
         if self.is_down:  # a probe may hang, so the next one waits

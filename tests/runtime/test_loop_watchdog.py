@@ -7,29 +7,40 @@ from types import FunctionType, SimpleNamespace
 import pytest
 
 import gossipgroups as gg
+from gossipgroups.protocol.groups.rules import Join, Leave
 from gossipgroups.runtime.handle import EventLoop
-from gossipgroups.runtime.loop_watchdog import LoopWatchdog
+from gossipgroups.runtime.loop_watchdog import RECOVERY_INTERVAL, LoopWatchdog
 from gossipgroups.stacks import describe_frames, stack_reader
 from tests.cli.test_commands import invoke
 from tests.conformance.hosts import Asyncio, Trio
 from tests.support.waiting import LIMIT, wait_until
 
 
-@pytest.mark.parametrize("busy_timeout", [0, 60])
-def test_each_hang_is_reported_once_and_a_pause_never(caplog, busy_timeout):
+@pytest.mark.parametrize(("busy_timeout", "patience"), [(0, 10), (4, 4), (60, 10), (600, 10)])
+def test_each_hang_is_reported_once_and_a_pause_never(caplog, busy_timeout, patience):
+    def run_for(seconds):
+        nonlocal now
+        for _ in range(int(seconds * 4)):
+            deadline = watchdog.step(now := now + 0.25, lambda one: marks.append(type(one.command)))
+        return deadline - now
+
     settings = SimpleNamespace(name="a", lease=None, config=gg.Config(busy_timeout=busy_timeout))
-    handle, scheduled = SimpleNamespace(settings=settings), []
-    watchdog = LoopWatchdog(handle, EventLoop(scheduled.append, list), 0)
-    assert 15 < watchdog.step(15) < 35
-    watchdog.step(now := 3600)
+    handle, scheduled, marks = SimpleNamespace(settings=settings, blocked_seconds=0), [], []
+    watchdog = LoopWatchdog(handle, EventLoop(scheduled.append, list), bytes(8), now := 0)
+    run_for(patience / 4)
+    now += 3600
+    run_for(0.25)
     for count in range(3):
         scheduled.pop()()
-        for _ in range(59):
-            watchdog.step(now := now + 1)
+        assert run_for(0.25) > RECOVERY_INTERVAL
+        assert (marks, handle.blocked_seconds) == ([Join, Leave] * count, 0)
+        run_for(patience - 0.25)
         assert (len(caplog.records), handle.blocked_seconds) == (count, 0)
-        for _ in range(600):
-            watchdog.step(now := now + 1)
+        run_for(patience / 4)
+        assert handle.blocked_seconds == patience
+        assert run_for(600) == pytest.approx(RECOVERY_INTERVAL)
         assert (len(caplog.records), len(scheduled)) == (count + 1, 1)
+        assert marks == [Join, Leave] * count + [Join]
         assert handle.blocked_seconds >= 600
 
 

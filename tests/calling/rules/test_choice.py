@@ -17,13 +17,14 @@ from gossipgroups.calling.choice import (
     choose,
     explain_absence,
     find_rivals,
+    is_trusted,
     port_of,
 )
 from gossipgroups.calling.health import Attempt, Failure, Health
 from tests.calling.rules.queueing import members_of
 
 NOW = 100.0
-DOUBTS = ("erring", "down", "suspected", "busy", "draining", "rejected", "odd", "tried")
+DOUBTS = ("erring", "down", "blocked", "suspected", "busy", "draining", "rejected", "odd", "tried")
 STATES = ("sound", "sound", "sound", *DOUBTS)
 states = st.lists(st.sampled_from(STATES), max_size=20)
 keys = st.none() | st.binary(max_size=4)
@@ -47,6 +48,7 @@ def group_in(states, random):
         member.load.report(random.choice([0, 0, 3, 50]), own_calls=0)
         member.is_suspected = state in ("suspected", "busy")
         member.is_busy = state == "busy"
+        member.set_blocked(state == "blocked")
         if state in ("erring", "down"):
             failure = Failure("", is_outage=state == "down")
             for _ in range(3):
@@ -72,9 +74,9 @@ def test_choice_is_from_the_most_trusted_suitable_members(states, key, seed):
     chosen = choose(members, Need(is_wanted, key, tried), 0, NOW, random)
 
     if key is None:
-        tiers = [{"sound"}, {"erring", "down"}, {"suspected"}, {"tried"}]
+        tiers = [{"sound"}, {"erring", "down"}, {"blocked"}, {"suspected"}, {"tried"}]
     else:
-        tiers = [{"sound", "erring"}, {"down"}, {"suspected"}, {"tried"}]
+        tiers = [{"sound", "erring"}, {"down"}, {"blocked"}, {"suspected"}, {"tried"}]
     best_tier = next((tier for tier in tiers if tier & set(states)), set())
     best = [member.name for member in members if state_of(member) in best_tier]
     if not best:
@@ -108,7 +110,9 @@ def test_unsuitable_member_gets_no_call_even_if_it_is_alone(state, has_keys):
 
 
 @pytest.mark.parametrize("has_keys", [False, True])
-@pytest.mark.parametrize(("better", "worse"), list(combinations(["sound", "down", "suspected", "tried"], 2)))
+@pytest.mark.parametrize(
+    ("better", "worse"), list(combinations(["sound", "down", "blocked", "suspected", "tried"], 2))
+)
 def test_doubtful_member_gets_calls_only_without_a_better_one(better, worse, has_keys):
     assert states_that_get_calls([better, worse], has_keys=has_keys) == {better}
     assert states_that_get_calls([worse], has_keys=has_keys) == {worse}
@@ -124,6 +128,15 @@ def test_call_with_a_key_goes_to_its_owner():
 def test_errors_move_only_the_calls_without_a_key():
     assert states_that_get_calls(["sound", "erring"], has_keys=False) == {"sound"}
     assert states_that_get_calls(["sound", "erring"], has_keys=True) == {"sound", "erring"}
+
+
+@pytest.mark.parametrize("was_blocked", [False, True])
+def test_only_the_end_of_a_block_ends_a_pause(was_blocked):
+    members = group_in(["sound", "down"], Random(1))
+    down = next(member for member in members if state_of(member) == "down")
+    down.set_blocked(was_blocked)
+    down.set_blocked(False)
+    assert is_trusted(down, members, Need(), NOW) == was_blocked
 
 
 def test_retry_goes_to_the_member_that_was_tried_least():
