@@ -4,6 +4,7 @@ import asyncio
 import threading
 import time
 import uuid
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 
@@ -193,6 +194,26 @@ async def test_thread_of_a_job_does_not_overlap_the_successor(host):
     cancelled.set()
     assert await successor.result() == "b"
     assert steps == ["a began", "a ended", "b began", "b ended"]
+
+
+@on(Asyncio)
+async def test_cancellation_drops_blocking_work_that_has_not_begun(host):
+    def work(name):
+        begun.append(name)
+        assert may_end.wait(LIMIT)
+
+    begun, may_end = [], threading.Event()
+    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))
+    running, queued = (asyncio.create_task(gg.to_thread_and_wait(work, name)) for name in ("first", "second"))
+    await host.until(lambda: begun)
+    running.cancel()
+    queued.cancel()
+    await host.until(queued.cancelled)
+    assert not running.done()
+    may_end.set()
+    await host.until(running.cancelled)
+    await gg.to_thread_and_wait(work, "third")
+    assert begun == ["first", "third"]
 
 
 @on(EventLoop)

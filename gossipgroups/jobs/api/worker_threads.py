@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Callable
 from contextvars import copy_context
 from functools import partial
-from typing import ParamSpec, TypeVar
+from typing import ParamSpec, TypeVar, cast
 
 import trio
 
@@ -20,8 +21,9 @@ T = TypeVar("T")
 async def to_thread_and_wait(function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
     """Call `function(*args, **kwargs)` in a worker thread, with the caller's context variables.
 
-    A cancellation takes effect only when the function has ended. `asyncio.to_thread` would abandon it, and
-    its work would then overlap the job's successor. This works in asyncio, in trio and in simulations.
+    Once the function has begun, a cancellation takes effect only when it has ended. `asyncio.to_thread` would
+    abandon it, and its work would then overlap the job's successor. If it still waits for a free thread, the
+    cancellation is immediate, and it is never called. This works in asyncio, in trio and in simulations.
     """
     import asyncio  # noqa: PLC0415 - other jobs need no asyncio
 
@@ -45,7 +47,19 @@ async def to_thread_and_wait(function: Callable[P, T], /, *args: P.args, **kwarg
     if in_asyncio.get():  # a simulation can wait for threads only on Linux
         await asyncio.sleep(0)
         return call()
-    work = task.get_loop().run_in_executor(None, copy_context().run, call)
-    with Shield() as shield:
-        await shield.wait(partial(asyncio.wait, [work]))
-    return work.result()
+    decision = threading.Lock()  # goes to the worker thread or to a cancellation, whichever comes first
+
+    def call_unless_cancelled() -> T | None:
+        return call() if decision.acquire(blocking=False) else None
+
+    work = task.get_loop().run_in_executor(None, copy_context().run, call_unless_cancelled)
+    try:
+        await asyncio.wait([work])
+    except asyncio.CancelledError:
+        if decision.acquire(blocking=False):
+            work.cancel()
+        else:
+            with Shield() as shield:
+                await shield.wait(partial(asyncio.wait, [work]))
+        raise
+    return cast("T", work.result())
