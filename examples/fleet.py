@@ -32,7 +32,7 @@ class Agent:
         await self.peers.join_group(AGENTS, {"skills": self.skills, "load": 0}, create=True)
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(gg.run_keys(self.peers, AGENTS, self.tenants, self.serve_tenant))
-            tasks.create_task(gg.run_in_one(self.peers, AGENTS, partial(self.plan, report), retry=True))
+            tasks.create_task(gg.run_in_one(self.peers, AGENTS, partial(self.plan, report)))
             while True:
                 groups = await self.peers.get_groups()  # a local read
                 self.tenants.replace(name.removeprefix(TENANT) for name in groups if name.startswith(TENANT))

@@ -63,6 +63,6 @@ async def serve(coordinator: gg.BlockingCoordinator, path: str) -> AsyncIterator
     coordinator.answer_owner(GROUP, "post", on_post, needs_state=True)
     async with coordinator, asyncio.TaskGroup() as tasks:
         await coordinator.join_group(GROUP, {}, create=True)
-        job = tasks.create_task(gg.run_shards(coordinator, GROUP, SHARDS, run_shard, retry=True))
+        job = tasks.create_task(gg.run_shards(coordinator, GROUP, SHARDS, run_shard))
         yield shards
         job.cancel()  # hands the shards over

@@ -95,7 +95,7 @@ async def work(coordinator: BlockingCoordinator) -> None:
     await coordinator.join_group(GROUP, create=True)
     logger.info("joined as %s", coordinator.member_id)
     with drain_on_sigterm():  # a worker that has not joined has nothing to drain, and stops at once
-        await run_shards(coordinator, GROUP, SHARDS, consume, retry=True, share=share)
+        await run_shards(coordinator, GROUP, SHARDS, consume, share=share)
 
 
 coordinator = get_coordinator(os.environ.get("GOSSIP_URL", "gossip:///kubernetes-example"), on_ready=work)

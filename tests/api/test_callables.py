@@ -130,7 +130,7 @@ async def test_callback_handler_and_job_run_and_fail_without_showing_data(host, 
         assert (await a.ask("g", "topic", None)).failed == {"a": "error"}
         with pytest.raises(PlannedError):  # noqa: PT012
             if host.has_loop:
-                await gg.run_in_one(a.coordinator, "g", make(lambda: job()))  # noqa: PLW0108
+                await gg.run_in_one(a.coordinator, "g", make(lambda: job()), retry=False)  # noqa: PLW0108
             else:
                 gg.start_in_one(a.coordinator, "g", make(fail), retry=False).get()
         with pytest.raises(gg.WatchCallbackNotFound) as raised:

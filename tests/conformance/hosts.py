@@ -364,13 +364,11 @@ class Threads(Host):
     async def run_shards(self, member, group, count, job, **options):
         return await self._run_job(partial(gg.start_shards, member.coordinator, group, count, **options), job)
 
-    async def run_keys(self, member, group, keys, job, retry=True, **options):
-        return await self._run_job(
-            partial(gg.start_keys, member.coordinator, group, keys, **options), job, retry
-        )
+    async def run_keys(self, member, group, keys, job, **options):
+        return await self._run_job(partial(gg.start_keys, member.coordinator, group, keys, **options), job)
 
-    async def _run_job(self, start, job, retry=False):
-        with start(partial(self._call_until_stopped, job), retry=retry) as background:
+    async def _run_job(self, start, job):
+        with start(partial(self._call_until_stopped, job)) as background:
             await self.until(background.done, math.inf)
         return background.get(0)
 

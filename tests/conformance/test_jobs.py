@@ -47,7 +47,7 @@ async def test_result_and_exception_reach_the_caller(host):
     await a.join_group("g", create=True)
     assert await host.run_in_one(a, "g", partial(divide, 2)) == 17
     with pytest.raises(ZeroDivisionError) as caught:
-        await host.run_in_one(a, "g", partial(divide, 0), key=uuid.uuid4())
+        await host.run_in_one(a, "g", partial(divide, 0), key=uuid.uuid4(), retry=False)
     assert await host.failures(1) == [caught.value]
 
 
@@ -105,7 +105,7 @@ async def test_shard_that_raises_hands_over_all_shards(host):
     for member in (a, b):
         await member.join_group("g", create=True)
     with pytest.raises(KeyError) as caught:
-        await host.run_shards(a, "g", 3, consume_or_fail)
+        await host.run_shards(a, "g", 3, consume_or_fail, retry=False)
     assert (shards.owners(), await host.failures(1)) == ("", [caught.value])
     host.spawn(host.run_shards, b, "g", 3, partial(shards.consume, b))
     await host.until(lambda: shards.owners() == "bbb")
@@ -162,7 +162,7 @@ async def test_job_that_leaks_a_cancellation_is_reported(host, caplog):
 
     (a,) = await host.start("a")
     await a.join_group("g", create=True)
-    await asyncio.wait([asyncio.create_task(host.run_in_one(a, "g", job))])
+    await asyncio.wait([asyncio.create_task(host.run_in_one(a, "g", job, retry=False))])
     assert [type(error) for error in await host.failures(1)] == [asyncio.CancelledError]
     await host.until(lambda: "raised CancelledError" in caplog.text)
 

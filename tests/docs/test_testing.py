@@ -39,7 +39,12 @@ def test_sample_passes(tmp_path, page, test):
 @pytest.mark.parametrize(
     ("page", "test", "correct", "broken"),
     [
-        pytest.param(*SERVICE, "retry=True", "key=coordinator.member_id", id="every member runs the job"),
+        pytest.param(
+            *SERVICE,
+            "report(coordinator.member_id))",
+            "report(coordinator.member_id), key=coordinator.member_id)",
+            id="every member runs the job",
+        ),
         pytest.param(*SERVICE, '"http://agents/status"', '"http://agents/missing"', id="calls fail"),
         pytest.param(*WORKER, "time.sleep(1)", "time.sleep(1000)", id="the view is outdated"),
     ],

@@ -76,8 +76,8 @@ class Share:
 
         A replacement is a caller that becomes available after the drain has begun: a new one, one that was
         still on probation, or one that recovers from being suspected or unresponsive. Recovering from an
-        exception does not make a caller a replacement. With `retry=True`, a replacement still counts after
-        its shards have raised.
+        exception does not make a caller a replacement. A replacement still counts after its shards have
+        raised, unless it passes `retry=False`.
 
         This method does not wait. Another call can shorten a drain, but nothing extends or undoes it.
         Cancelling a job call or stopping the coordinator cancels all shards at once, so wait for the calls to

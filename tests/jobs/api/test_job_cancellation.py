@@ -85,6 +85,6 @@ async def test_trio_job_whose_child_task_fails_during_handover_is_logged(caplog)
     async with gg.open_coordinator("a", seeds=()) as coordinator:
         await coordinator.join_group("g", create=True)
         with pytest.raises(ExceptionGroup) as raised:
-            await gg.run_in_one(coordinator, "g", job)
+            await gg.run_in_one(coordinator, "g", job, retry=False)
     assert "cannot save the offset" in caplog.text
     assert [type(error) for error in raised.value.exceptions] == [ValueError]

@@ -154,7 +154,7 @@ async def test_failing_member_that_retries_loses_the_job(cluster, autojump_clock
     async def retry(coordinator):
         while True:
             with pytest.raises(OSError, match="disk full"):
-                await gg.run_in_one(coordinator, "g", fail)
+                await gg.run_in_one(coordinator, "g", fail, key="job", retry=False)
 
     await cluster.start(broken, retry)
     for host in sorted(set(HOSTS) - {broken}):

@@ -63,7 +63,8 @@ async def test_voter_waits_again_after_a_time_without_a_call(network, autojump_c
         await coordinator.join_group("g", create=True)
         for _ in range(2):
             with suppress(KeyError):
-                await run_in_one(coordinator, "g", partial(job, trio.current_time()), majority=majority)
+                timed = partial(job, trio.current_time())
+                await run_in_one(coordinator, "g", timed, majority=majority, retry=False)
             await trio.sleep(30)
     assert min(waits) > majority.lease + majority.cleanup
 

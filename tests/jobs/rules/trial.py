@@ -191,7 +191,8 @@ class App:
             await self._io.sleep(self._delay or 0.001)
 
     async def _call(self, key):
-        job, options = partial(self._job, key), {"key": key, "majority": self._workload.majority}
+        job = partial(self._job, key)
+        options = {"key": key, "majority": self._workload.majority, "retry": False}
         with suppress(JobError, gg.CoordinatorClosed):
             if self._workload.shards is None:
                 await gg.run_in_one(self.coordinator, GROUP, job, **options)
