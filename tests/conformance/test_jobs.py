@@ -11,6 +11,8 @@ from functools import partial
 import pytest
 
 import gossipgroups as gg
+from gossipgroups.api.base import snapshot_of
+from gossipgroups.jobs.rules.listing import list_jobs
 from tests.conformance.hosts import Asyncio, Cancelled, EventLoop, Host, Threads, on
 from tests.support.waiting import LIMIT
 
@@ -49,6 +51,52 @@ async def test_result_and_exception_reach_the_caller(host):
     with pytest.raises(ZeroDivisionError) as caught:
         await host.run_in_one(a, "g", partial(divide, 0), key=uuid.uuid4(), retry=False)
     assert await host.failures(1) == [caught.value]
+
+
+@on(Host)
+async def test_job_that_raises_is_logged_counted_and_retried(host, caplog):
+    async def divide():
+        return 34 / next(divisors)
+
+    divisors = iter([0, 2])
+    (a,) = await host.start("a")
+    await a.join_group("g", create=True)
+    assert await host.run_in_one(a, "g", divide) == 17
+    assert [type(error) for error in await host.failures(1)] == [ZeroDivisionError]
+    assert "raised ZeroDivisionError" in caplog.text
+    assert a.coordinator.stats()["job_failures"] == 1
+
+
+@on(Host)
+async def test_waiting_call_returns_with_the_job_although_its_owner_stops_at_once(host):
+    async def migrate(name):
+        runs.append(name)
+        await host.until(lambda: len(list_jobs(snapshot_of(a.coordinator).claims, {})[0].claims) == 2)
+        return "migrated"
+
+    runs = []
+    (b,) = await host.start("b")
+    async with host.open("a") as a:
+        for member in (a, b):
+            await member.join_group("g", create=True)
+        first = host.spawn(host.run_in_one, a, "g", partial(migrate, "a"))
+        await host.until(lambda: runs and gg.runners(b.coordinator, "g"))
+        second = host.spawn(host.run_in_one, b, "g", partial(migrate, "b"))
+        assert await first.result() == "migrated"
+    assert (await second.result(), runs) == (None, ["a"])
+
+
+@on(Host)
+async def test_second_job_without_a_key_is_refused(host):
+    shards = Shards(host)
+    (a,) = await host.start("a")
+    await a.join_group("g", create=True)
+    first = host.spawn(host.run_in_one, a, "g", partial(shards.consume, a))
+    await host.until(shards.owners)
+    with pytest.raises(gg.InvalidValue, match="key="):
+        await host.run_in_one(a, "g", host.forever)
+    assert (first.done, shards.owners()) == (False, "a")
+    assert "key=" in (await host.failures(1))[0], "a background call must not fail unnoticed"
 
 
 @on(Host)

@@ -13,7 +13,7 @@ import gossipgroups as gg
 from gossipgroups.api.base import snapshot_of
 from gossipgroups.jobs.rules.listing import list_jobs
 from gossipgroups.jobs.rules.record import Claim
-from gossipgroups.jobs.runtime.calls import Offer
+from gossipgroups.jobs.runtime.calls import Grant, Offer
 from gossipgroups.jobs.runtime.writer import START_DELAY
 from tests.jobs.api.test_jobs import HOSTS, SLOW, cluster, warnings_in  # noqa: F401 - a fixture
 
@@ -44,6 +44,30 @@ async def test_isolated_member_runs_nothing_with_min_members(cluster, autojump_c
     cluster.network.partition({"a"})
     await trio.sleep(40)
     assert cluster.shares() == {"b": 6, "c": 6}
+    assert count_containing(warnings_in(caplog), "start more") == 1
+    assert count_containing(warnings_in(caplog), "callers are reachable; check the network") == 1
+
+
+@pytest.mark.long
+async def test_even_split_under_min_members_is_told_to_check_the_network(cluster, autojump_clock, caplog):
+    for host in "ab":
+        await cluster.start(host, partial(cluster.one, min_members=2), wait=4)
+    cluster.network.partition({"a"})
+    await trio.sleep(40)
+    assert count_containing(warnings_in(caplog), "callers are left; check the network") == 2
+
+
+@pytest.mark.long
+async def test_blocked_loop_is_not_told_to_check_its_cleanup(cluster, autojump_clock, caplog, monkeypatch):
+    postponed, notify = [], Grant.notify
+    monkeypatch.setattr(Grant, "notify", lambda *arguments: postponed.append(arguments))
+    await cluster.start("a", cluster.one)
+    cluster.coordinators["a"]._leave("g", "a")
+    await trio.sleep(11)
+    (warning,) = warnings_in(caplog)
+    assert "event loop is blocked" in warning
+    assert "cleanup" not in warning
+    notify(*postponed.pop())
 
 
 @pytest.mark.long
@@ -57,7 +81,7 @@ async def test_retry_moves_only_the_shard_that_raised(cluster, autojump_clock, c
 
     failures = []
     for host in HOSTS:
-        body = partial(gg.run_shards, group_id="g", count=12, job=partial(consume, host), retry=True)
+        body = partial(gg.run_shards, group_id="g", count=12, job=partial(consume, host))
         await cluster.start(host, body, wait=0.1)
     await trio.sleep(40)
     assert (cluster.shares(), cluster.overlaps) == (dict.fromkeys(HOSTS, 4), 0)
@@ -74,9 +98,7 @@ async def test_backoff_starts_again_after_a_run_of_a_minute(cluster, autojump_cl
         raise OSError
 
     starts = []
-    await cluster.start(
-        "a", partial(run, group_id="g", job=job, retry=True), wait=140, config=SLOW, seeds=None
-    )
+    await cluster.start("a", partial(run, group_id="g", job=job), wait=140, config=SLOW, seeds=None)
     intervals = [round(later - earlier) for earlier, later in pairwise(starts)]
     assert intervals[:5] == [1, 2, 59 + 4, 61 + 1, 2]
 
@@ -92,7 +114,7 @@ async def test_retry_covers_a_cancellation_that_nobody_requested(cluster, autoju
         await cluster.work("a", shard)
 
     attempts = Counter()
-    await cluster.start("a", partial(gg.run_shards, group_id="g", count=2, job=consume, retry=True))
+    await cluster.start("a", partial(gg.run_shards, group_id="g", count=2, job=consume))
     assert (attempts, cluster.shares()) == ({0: 1, 1: 2}, {"a": 2})
 
 
@@ -155,20 +177,6 @@ async def test_call_that_follows_a_missed_lease_rejoins(cluster, autojump_clock)
         "a", lambda one: cluster.gather([partial(renew, one), partial(call, one)]), lease=10, wait=20
     )
     assert cluster.starts == ["a"]
-
-
-async def test_failing_call_does_not_cancel_another_for_the_same_key(cluster, autojump_clock):
-    async def fail():
-        failures.append(None)
-        await cluster.sleep(1)
-        raise OSError
-
-    def calls(one):
-        return cluster.gather([partial(cluster.one, one), partial(gg.run_in_one, one, "g", fail, retry=True)])
-
-    failures = []
-    await cluster.start("a", calls, wait=30)
-    assert (cluster.starts, len(failures)) == (["a"], 5)
 
 
 @pytest.mark.long

@@ -17,7 +17,6 @@ from gossipgroups.jobs.rules.job import Job
 from gossipgroups.jobs.rules.record import Claim
 from gossipgroups.jobs.runtime import local_job
 from gossipgroups.jobs.runtime.job_log import WARN_INTERVAL
-from gossipgroups.jobs.runtime.local_job import RETENTION
 from gossipgroups.protocol.groups.rules import Join, Leave
 from gossipgroups.protocol.ids import CLAIM_GROUPS
 from gossipgroups.runtime.calls import Operation
@@ -142,8 +141,8 @@ async def test_shards_are_balanced_with_the_fewest_moves(cluster, autojump_clock
 
 
 @pytest.mark.long
-async def test_failing_member_that_retries_loses_the_job(cluster, autojump_clock, caplog):
-    broken = gg.owner(HOSTS, "")
+async def test_failing_member_that_calls_again_loses_the_job(cluster, autojump_clock, caplog):
+    broken = gg.owner(HOSTS, "job")
     attempts = []
 
     async def fail():
@@ -158,7 +157,7 @@ async def test_failing_member_that_retries_loses_the_job(cluster, autojump_clock
 
     await cluster.start(broken, retry)
     for host in sorted(set(HOSTS) - {broken}):
-        await cluster.start(host, cluster.one, wait=1)
+        await cluster.start(host, partial(cluster.one, key="job"), wait=1)
     await trio.sleep(100)
     assert (len(attempts), len(cluster.starts)) == (1, 1)
     (record,) = [record for record in caplog.records if record.exc_info]
@@ -175,34 +174,10 @@ async def test_returned_shard_is_not_restarted(cluster, autojump_clock):
     assert sorted(done) == [0, 1, 2]
 
 
-async def test_two_calls_with_one_key_both_run_on_the_owner(cluster, autojump_clock):
-    async def twice(coordinator):
-        if cluster.backend == "asyncio":
-            await asyncio.gather(cluster.one(coordinator), cluster.one(coordinator))
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(cluster.one, coordinator)
-            nursery.start_soon(cluster.one, coordinator)
-
-    await cluster.start("a", twice)
-    await cluster.start("b", twice)
-    assert cluster.starts == ["a", "a"]
-
-
-async def test_returned_job_stays_while_others_wait_and_is_then_forgotten(cluster, autojump_clock):
-    async def finish():
-        cluster.starts.append("finished")
-
-    await cluster.start(
-        "a", lambda coordinator: gg.run_in_one(coordinator, "g", finish), config=SLOW, seeds=()
-    )
-    await trio.sleep(1.4 * SLOW.seed_interval)
-    await cluster.start("b", cluster.one, config=SLOW, wait=2 * RETENTION)
-    assert cluster.starts == ["finished"]
-    cluster.processes.stop("b")
-    await trio.sleep(RETENTION - 10)
-    assert len(cluster.records("a")) == 1
-    await trio.sleep(20)
-    assert cluster.records("a") == []
+@pytest.mark.parametrize("call", [Cluster.one, partial(Cluster.shards, count=1)], ids=["single", "shards"])
+async def test_two_calls_in_one_process_run_the_job_once(cluster, autojump_clock, call):
+    await cluster.start("a", lambda one: cluster.gather([partial(call, cluster, one, key="job")] * 2))
+    assert cluster.starts == ["a"]
 
 
 @pytest.mark.long
@@ -220,7 +195,7 @@ async def test_stop_drains_jobs_for_up_to_drain_timeout(cluster, autojump_clock,
 
     async def call(coordinator):
         with pytest.raises(gg.CoordinatorClosed):
-            await gg.run_in_one(coordinator, "g", partial(job, coordinator))
+            await gg.run_in_one(coordinator, "g", partial(job, coordinator), key="job")
 
     async def program():
         if cluster.backend == "trio":
@@ -234,7 +209,7 @@ async def test_stop_drains_jobs_for_up_to_drain_timeout(cluster, autojump_clock,
     run = cluster.network.run if cluster.backend == "trio" else cluster.network.run_asyncio
     cluster.processes.nursery.start_soon(run, "a", program)
     await trio.sleep(10)
-    await cluster.start("b", cluster.one, wait=30)
+    await cluster.start("b", partial(cluster.one, key="job"), wait=30)
     assert (cluster.starts, cluster.overlaps, used) == (["a", "b"], overlaps, [True] * (1 - overlaps))
     assert sum("drain_timeout" in line for line in warnings_in(caplog)) == overlaps
 

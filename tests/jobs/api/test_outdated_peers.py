@@ -13,7 +13,6 @@ import trio
 import gossipgroups as gg
 from gossipgroups.api.base import snapshot_of
 from gossipgroups.jobs.rows import job_rows
-from gossipgroups.jobs.runtime.local_job import RETENTION
 from gossipgroups.protocol import node
 from gossipgroups.protocol.registers import NodeRegister
 from gossipgroups.protocol.versions import OLDEST_PROTOCOL, OLDEST_RELEASE, PROTOCOL
@@ -145,17 +144,3 @@ async def test_call_that_begins_beside_an_outdated_node_waits(cluster, autojump_
     cluster.processes.stop("c")
     await trio.sleep(3)
     assert cluster.starts == ["a"]
-
-
-@pytest.mark.long
-async def test_pause_does_not_repeat_a_job_that_has_returned(cluster, autojump_clock):
-    async def migrate():
-        runs.append("run")
-
-    runs = []
-    for host in "ab":
-        await cluster.start(host, lambda own: gg.run_in_one(own, "g", migrate))
-    await cluster.start("c", idle, wait=RETENTION + 20)
-    cluster.processes.stop("c")
-    await trio.sleep(10)
-    assert runs == ["run"]

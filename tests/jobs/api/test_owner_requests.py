@@ -49,7 +49,7 @@ class Service:
                     if job is None:
                         await trio.sleep_forever()
                     run, parts = (gg.run_shards, SHARDS) if keys is None else (gg.run_keys, keys)
-                    await run(me, "g", parts, job, key=key, retry=True)
+                    await run(me, "g", parts, job, key=key)
             member.stopped.set()
 
         member = SimpleNamespace(scope=trio.CancelScope(), stopped=trio.Event())
@@ -328,12 +328,14 @@ async def test_request_starts_as_soon_as_its_state_is_shared_and_blocks_no_other
 
 
 async def test_request_that_waits_for_state_follows_a_handover(autojump_clock):
-    async def share(shard):
-        gg.share_state("new")
+    async def load(state, key):
+        if state is None:
+            await trio.sleep_forever()
+        gg.share_state(state)
 
     async with open_service() as service:
-        old = await service.start("old", keys=gg.KeySet([FIRST], 1))
-        new = await service.start("new", share, keys=gg.KeySet([FIRST], 1))
+        old = await service.start("old", partial(load, None), keys=gg.KeySet([FIRST], 1))
+        new = await service.start("new", partial(load, "new"), keys=gg.KeySet([FIRST], 1))
         for member in (old, new):
             member.coordinator.answer_owner("g", "t", read_state, needs_state=True)
         service.send(FIRST, timeout=20)
