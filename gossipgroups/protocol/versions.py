@@ -17,3 +17,5 @@ OLDEST_PROTOCOL = 0x1C
 """The previous release's version."""
 OLDEST_RELEASE = "0.11.0"
 """The release that has `OLDEST_PROTOCOL`."""
+QUORUM_PROTOCOL = 0x1D  # until 0.11.0
+"""The first version that answers `AskAbsent`."""

@@ -1,37 +1,48 @@
-"""Delays the claims of a node that has lost most of its group.
+"""Keeps a node from starting the shards that an absent worker may still be running.
 
-Such a node is probably on the small side of a partition, where every shard that it takes over would overlap
-with the large side's run. It cannot tell that from a mass failure, so the delay is bounded. Members that left
-or are known to have exited run nothing, and do not count.
+An absent worker may be running the shards that it had last claimed. If those are unknown, because this side
+has lacked a majority, it may be running any shard. A shard that has been seen running on this side
+since the loss is not among them, so a rollout can go on while the other shards wait.
 """
 
 from __future__ import annotations
 
-from math import inf
+from collections.abc import Iterable
 
-DELAY_PERIODS = 20
-"""Probe periods for which the node waits."""
+from gossipgroups.jobs.rules.job import Job
+from gossipgroups.jobs.rules.record import Claim, Participant, Shards, decode_claim, union
+from gossipgroups.protocol.ids import NodeId
+from gossipgroups.protocol.quorum.standing import ClaimRecords, Standing
+
+ALL_SHARDS: Shards = -1
+"""The bitmap in which every bit is set."""
 
 
-class TakeoverDelay:
-    """One node's delay in one group. Times are in seconds."""
+class Takeovers:
+    """One node's view of the absent workers' claims on one job."""
 
-    def __init__(self, probe_period: float) -> None:
-        self._delay = DELAY_PERIODS * probe_period
-        self._lost = 0
-        """Members that recently fell silent and were removed, and have neither returned nor been replaced."""
-        self._until = -inf
-        self._is_waiting = False
+    def __init__(self, job: Job) -> None:
+        self._job_id = job.id
+        self._arguments = job.arguments
+        self._seen: dict[NodeId, Shards] = {}
+        """For each absent worker, the shards that have run on this side since its loss."""
 
-    def members_changed(self, lost: int, arrived: int, now: float) -> None:
-        """Record that some members were removed for their silence, and that others have arrived."""
-        if now >= self._until:
-            self._lost, self._is_waiting = 0, False
-        if lost and not self._is_waiting:  # further losses must not prolong the wait
-            self._until = now + self._delay
-        self._lost = max(0, self._lost + lost - arrived)
+    def allowed(self, standing: Standing, own: Claim, peers: Iterable[Participant]) -> Shards:
+        """Return the shards that the node may start, if no live node claims them."""
+        if not (standing.may_keep and standing.holders):
+            self._seen = {}  # without a lease, this side's shards may have moved to the other
+            return ALL_SHARDS if standing.may_start else 0
+        claims = [own, *(other.claim for other in peers if not other.is_suspect)]
+        running = union(claim.running | claim.stopping for claim in claims) if standing.may_start else 0
+        self._seen = {node_id: self._seen.get(node_id, 0) | running for node_id in standing.holders}
+        held = union(self._claimed(records) & ~self._seen[one] for one, records in standing.holders.items())
+        return ~held if standing.may_start else 0
 
-    def ends_at(self, members: int, silent: int, now: float) -> float:
-        """Return when the node may claim, given the group's current size and its silent suspects."""
-        self._is_waiting = self._lost > 0 and self._lost + silent > members - silent and now < self._until
-        return self._until if self._is_waiting else -inf
+    def _claimed(self, records: ClaimRecords | None) -> Shards:
+        if records is None:
+            return ALL_SHARDS
+        claim = decode_claim(records[self._job_id]) if self._job_id in records else None
+        if claim is None or not claim.claimed:
+            return 0
+        # Shards mean something else under other arguments.
+        return claim.claimed if claim.arguments == self._arguments else ALL_SHARDS

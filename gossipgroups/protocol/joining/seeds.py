@@ -135,6 +135,11 @@ class SeedList:
         register = self._replica.nodes.get(node_id)
         return register is not None and (register.address in self.addresses or self.has_replied(node_id))
 
+    def live_nodes(self) -> list[NodeId]:
+        """Return the live nodes for which `is_seed` holds."""
+        nodes, addresses, replied = self._replica.nodes, set(self.addresses), set(self._replied.values())
+        return [one for one in self._live.ids if one in replied or nodes[one].address in addresses]
+
     def has_replied(self, node_id: NodeId) -> bool:
         """Return whether a node was the last to reply at some seed address."""
         return node_id in self._replied.values()

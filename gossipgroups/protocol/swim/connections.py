@@ -89,6 +89,8 @@ class Attempt(NamedTuple):
     """Whether to half-close the connection once it is open, so that a responsive process closes it."""
     is_marked: bool = False
     """Whether the listener marks its handshakes, so that one without the mark is a proxy's."""
+    is_watch: bool = False
+    """Whether only an orderly closure may be reported as `ENDED`. See `quorum/exits.py`."""
 
 
 @dataclass(slots=True)

@@ -31,6 +31,7 @@ class Purpose(Enum):
     MASS_PROBE = "find the survivors of a mass failure"
     VERIFY_DEATH = "verify a death report"
     LAST_CALL = "its suspicion is about to expire"
+    VOTE = "renew the lease of this node's jobs, or verify an address for a watch"
 
 
 DIRECT_ONLY = (Purpose.VERIFY_DEATH, Purpose.LAST_CALL)
@@ -70,6 +71,7 @@ ACTIONS = {
     Purpose.MOVE:         Actions(Do.ANSWER,     Do.NOTHING,          Do.TIME_OUT),  # it is alive elsewhere
     Purpose.VERIFY_DEATH: Actions(Do.DROP_DEATH, Do.ACCEPT_DEATH,     Do.TIME_OUT),
     Purpose.LAST_CALL:    Actions(Do.EXTEND,     Do.NOTHING,          Do.TIME_OUT),
+    Purpose.VOTE:         Actions(Do.NOTHING,    Do.NOTHING,          Do.TIME_OUT),
 }  # fmt: skip
 
 

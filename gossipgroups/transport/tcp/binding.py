@@ -17,6 +17,8 @@ from gossipgroups.transport.udp.interface import family
 
 # From linux/in.h. The socket module has it from Python 3.12 on.
 _IP_BIND_ADDRESS_NO_PORT = 24
+KEEPALIVE_SECONDS = 300
+"""Below the time after which a cloud firewall forgets an idle connection, and would drop its closure."""
 
 
 def open_client(bound_host: str, target: Address) -> socket.socket:
@@ -38,3 +40,13 @@ def open_client(bound_host: str, target: Address) -> socket.socket:
         sock.close()
         raise
     return sock
+
+
+def keep_alive(sock: socket.socket) -> None:
+    """Make the kernel probe an idle connection, so that stateful firewalls remember it."""
+    with suppress(OSError):  # a sandbox may forbid it
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        if sys.platform == "darwin":
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPALIVE, KEEPALIVE_SECONDS)
+        else:
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEPALIVE_SECONDS)

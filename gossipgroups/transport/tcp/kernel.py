@@ -24,14 +24,14 @@ from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.swim.connections import Attempt, TcpEvent
 from gossipgroups.reactor.forks import close_in_child
 from gossipgroups.reactor.loop import Loop, current_loop
-from gossipgroups.transport.tcp.binding import open_client
+from gossipgroups.transport.tcp.binding import keep_alive, open_client
 from gossipgroups.transport.tcp.proxy import connect, lacks_mark, mark
 from gossipgroups.transport.udp.interface import Datagrams, family, numeric
 from gossipgroups.transport.udp.kernel import KernelDatagrams
 
-MAX_ACCEPTED = 64
-"""Limit on accepted connections; about `Config.connections` are expected. At the limit, the host with the
-most connections loses one."""
+MAX_ACCEPTED = 128
+"""Limit on accepted connections. About `Config.connections` are expected, and in a cluster with jobs up to
+`MAX_WATCHES` more. At the limit, the host with the most connections loses one."""
 
 
 class Listener:
@@ -155,6 +155,8 @@ class KernelConnections:
             return
         close_in_child(sock)
         self._sockets[attempt] = sock
+        if attempt.is_watch:
+            keep_alive(sock)
         error, is_proxied = connect(sock, self._host, attempt)
         if error in (0, errno.EINPROGRESS, errno.EWOULDBLOCK):
             self._loop.watch(sock, EVENT_WRITE, partial(self._connected, attempt, is_proxied))
@@ -207,9 +209,10 @@ class KernelConnections:
             received = sock.recv(1)
         except BlockingIOError:
             return
-        except OSError:  # it was reset
-            received = b""
-        self._end(attempt, TcpEvent.FAILED if received else TcpEvent.ENDED)  # coordinators send nothing
+        except OSError:  # a reset or a timeout, which a firewall or a partition can also cause
+            self._end(attempt, TcpEvent.FAILED if attempt.is_watch else TcpEvent.ENDED)
+        else:
+            self._end(attempt, TcpEvent.FAILED if received else TcpEvent.ENDED)  # coordinators send nothing
 
     def _end(self, attempt: Attempt, change: TcpEvent) -> None:
         if attempt in self._sockets:

@@ -1,0 +1,144 @@
+"""Counts the voters, and decides for how long an absent node keeps its claims and its vote.
+
+Both last from the moment at which this side has a majority without the node, because the node may have had a
+lease until then. Its claims last for that lease and its cleanup, and its vote for `RETIRE_PERIODS`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from math import inf
+
+from gossipgroups.config import Config
+from gossipgroups.protocol.ids import NodeId
+from gossipgroups.protocol.quorum.absent import AbsentNode
+from gossipgroups.protocol.quorum.exits import Exits
+from gossipgroups.protocol.quorum.lease import LEASE_PERIODS
+from gossipgroups.protocol.quorum.standing import Absence, Tally
+from gossipgroups.protocol.quorum.workers import Workers
+from gossipgroups.protocol.state import State
+from gossipgroups.protocol.status import Status
+
+RETIRE_PERIODS = 60
+"""Probe periods with a majority after which an absent node loses its vote."""
+
+
+class Electorate:
+    """One node's voters. Times are in seconds on the node's clock."""
+
+    def __init__(self, state: State, workers: Workers, exits: Exits, config: Config) -> None:
+        self.absent: dict[NodeId, AbsentNode] = {}
+        self.hold_time = LEASE_PERIODS * config.probe_period + config.drain_timeout
+        """For how long an outvoted worker's claims stay in force."""
+        self.timed_out: tuple[Absence, ...] = ()
+        """The workers whose claims `Config.doubt_timeout` has ended most recently."""
+        self._state = state
+        self._workers = workers
+        self._exits = exits
+        self._vote_time = max(RETIRE_PERIODS * config.probe_period, self.hold_time)
+        self._doubt_timeout = inf if config.doubt_timeout is None else config.doubt_timeout
+
+    def describe(self, node_id: NodeId, lost_at: float, expires_at: float) -> AbsentNode:
+        """Return what must be remembered of a node in the replica, if it is absent."""
+        node, workers = self._state.replica.nodes[node_id], self._workers
+        tags, claims = workers.tags_of(node_id), workers.claims_of(node_id)
+        return AbsentNode(node_id, node.name, node.address, tags, lost_at, expires_at, claims=claims)
+
+    def adopt(self, node: AbsentNode, now: float) -> None:
+        """Add a node that a peer misses. The next `count` drops it if this node knows better."""
+        if (known := self.absent.get(node.node_id)) is not None:
+            known.expires_at = max(known.expires_at, node.expires_at)
+            if known.claims is None:
+                known.claims, known.outvoted_at = node.claims, min(known.outvoted_at, node.outvoted_at)
+        elif now < node.lost_at + self._doubt_timeout:
+            self.absent[node.node_id] = node
+
+    def present(self) -> list[NodeId]:
+        """Return the live nodes, except those whose exit the failure detector has yet to find."""
+        return [node_id for node_id in self._state.live.ids if node_id not in self._exits]
+
+    def silent(self) -> set[NodeId]:
+        """Return the suspects that may be on the other side of a partition."""
+        live = self._state.live
+        return {node_id for node_id in live.suspects - live.busy if node_id not in self._exits}
+
+    def hosts_of(self, node_ids: Iterable[NodeId]) -> set[str]:
+        """Return the hosts of live nodes."""
+        nodes = self._state.replica.nodes
+        return {nodes[node_id].address.host for node_id in node_ids}
+
+    def count(self) -> Tally:
+        """Drop the absent nodes that have returned or exited, and count the votes."""
+        present, silent = self.present(), self.silent()
+        if self.absent:
+            self._drop_accounted_for()
+        absent = tuple(self._absence_of(node) for node in self.absent.values())
+        misses_worker = any(one.is_worker for one in absent) or not silent.isdisjoint(self._workers.ids)
+        return Tally(
+            voters=len(self.hosts_of(present) | {one.address.host for one in absent}),
+            reached=len(self.hosts_of(node_id for node_id in present if node_id not in silent)),
+            has_all_workers=not misses_worker,
+            absent=absent,
+        )
+
+    def _drop_accounted_for(self) -> None:
+        live, nodes = self._state.live, self._state.replica.nodes
+        taken = {nodes[node_id].address for node_id in live.ids}
+        for node_id, node in list(self.absent.items()):
+            has_left = node_id in nodes and nodes[node_id].status is Status.LEFT
+            if has_left or node_id in live or node_id in self._exits or node.address in taken:
+                del self.absent[node_id]
+
+    def follow_majority(self, tally: Tally, has_lease: bool, now: float) -> None:
+        """Start or reset the time for which the absent nodes have been outvoted.
+
+        The lease matters, because a node that is cut off from a large cluster suspects its peers only slowly.
+        A mere suspicion resets nothing: if a peer had met an absent node meanwhile, it would report it alive.
+        """
+        if has_lease and tally.has_majority:
+            for node in self.absent.values():
+                node.outvoted_at = min(node.outvoted_at, now)
+        elif not has_lease or 2 * len(self.hosts_of(self.present())) <= tally.voters:
+            for node in self.absent.values():
+                node.outvoted_at, node.claims = inf, None
+
+    def retire(self, tally: Tally, now: float) -> bool:
+        """Drop the absent nodes whose votes have ended, and return whether there were any."""
+        ended = [node for node in self.absent.values() if now >= self._vote_ends_at(node, tally)]
+        holders = self.holders(now)
+        if timed_out := [node for node in ended if node.node_id in holders and now < node.expires_at]:
+            self.timed_out = tuple(map(self._absence_of, timed_out))
+        for node in ended:
+            del self.absent[node.node_id]
+        return bool(ended)
+
+    def retire_unless(self, listed: Collection[NodeId], among: Iterable[NodeId], now: float) -> None:
+        """Drop the nodes that a peer with a majority does not list, unless it may not have noticed yet."""
+        for node_id in among:
+            if node_id not in listed and now >= self.absent[node_id].lost_at + self.hold_time:
+                del self.absent[node_id]
+
+    def holders(self, now: float) -> dict[NodeId, AbsentNode]:
+        """Return the absent workers whose claims are in force."""
+        return {
+            node_id: node
+            for node_id, node in self.absent.items()
+            if node.works_in(self._workers.tags) and now < node.outvoted_at + self.hold_time
+        }
+
+    def next_change(self, tally: Tally, now: float) -> float:
+        """Return when the next claims or votes end."""
+        claims_end = (node.outvoted_at + self.hold_time for node in self.holders(now).values())
+        votes_end = (self._vote_ends_at(node, tally) for node in self.absent.values())
+        return min((*claims_end, *votes_end), default=inf)
+
+    def _vote_ends_at(self, node: AbsentNode, tally: Tally) -> float:
+        ends_at = node.expires_at
+        if tally.has_majority:
+            ends_at = min(ends_at, node.outvoted_at + self._vote_time)
+        # A host that is alone is far more likely to be cut off than to be the last of three or more.
+        is_cut_off = tally.reached == 1 and tally.voters > 2
+        return ends_at if is_cut_off else min(ends_at, node.lost_at + self._doubt_timeout)
+
+    def _absence_of(self, node: AbsentNode) -> Absence:
+        return Absence(node.node_id, node.name, node.address, node.works_in(self._workers.tags))

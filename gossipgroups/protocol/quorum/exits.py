@@ -1,0 +1,148 @@
+"""Distinguishes processes that have exited from those that are out of reach.
+
+A node with jobs holds an idle TCP connection to each peer's process, called a *watch*. It must see each exit
+itself, because in a scale-down the other witnesses exit too.
+
+- **Closed in order:** the process has exited, even if its address then vanishes, as a pod's does.
+- **Open:** the process may be running, even if a firewall reports its port as closed.
+- **Neither:** the failure detector decides, for which a closed port is an exit.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from itertools import islice
+from math import inf
+
+from gossipgroups.protocol.backoff import backoff
+from gossipgroups.protocol.ids import Address, NodeId, Peer
+from gossipgroups.protocol.registers import NodeRegister
+from gossipgroups.protocol.swim.connections import MAX_BACKOFF, STABLE_AFTER, Attempt, TcpEvent
+
+MAX_WATCHES = 64
+MAX_REMEMBERED = 1024
+"""Limit on the remembered exits. A peer needs only the recent ones."""
+RETRY_DELAY = 1.0
+"""Seconds before a watch is opened again. A dying process could still accept an earlier attempt."""
+
+
+@dataclass(slots=True)
+class _Watch:
+    node_ids: list[NodeId] = field(default_factory=list)
+    attempt: Attempt | None = None
+    """The connection, while it is pending or open."""
+    opened_at: float = inf
+    retry_at: float = -inf
+    failures: int = 0
+    """Connections since the last stable one."""
+    pings: int = 0
+    """Pings that have not verified the address yet."""
+
+
+class Exits:
+    """One node's watches, and the exits that it knows of. Times are in seconds on the node's clock."""
+
+    def __init__(self, is_authentic: Callable[[Peer], bool], ping: Callable[[NodeId, float], None]) -> None:
+        self.wanted: tuple[Attempt, ...] = ()
+        """The connections that the transport should open and maintain."""
+        self.deadline = inf
+        """When `watch` must be called again."""
+        self._is_authentic = is_authentic
+        self._ping = ping
+        self._watches: dict[Address, _Watch] = {}
+        self._exited_at: dict[NodeId, float] = {}
+        """When this node learnt of each exit, oldest first."""
+        self._attempts = 0
+
+    def __contains__(self, node_id: NodeId) -> bool:
+        return node_id in self._exited_at
+
+    def add(self, node_ids: Iterable[NodeId], now: float) -> None:
+        """Record that these nodes have exited."""
+        for node_id in node_ids:
+            self._exited_at.setdefault(node_id, now)
+        while len(self._exited_at) > MAX_REMEMBERED:
+            del self._exited_at[next(iter(self._exited_at))]
+
+    def refute(self, node_id: NodeId, alive_at: float) -> bool:
+        """Discard an exit if the node was alive afterwards, and return whether there was one."""
+        is_refuted = self._exited_at.get(node_id, inf) <= alive_at
+        if is_refuted:
+            del self._exited_at[node_id]
+        return is_refuted
+
+    def latest(self, count: int) -> list[NodeId]:
+        """Return the nodes that have exited most recently."""
+        return list(islice(reversed(self._exited_at), count))
+
+    def is_connected(self, node_id: NodeId) -> bool:
+        """Return whether a node's watch is open."""
+        return any(node_id in watch.node_ids for watch in self._watches.values() if watch.opened_at < inf)
+
+    def watch(self, live: Iterable[NodeRegister], absent: Iterable[NodeId], now: float) -> None:
+        """Watch the first of these live nodes, and keep the open watches of the absent ones.
+
+        The closure of a connection can arrive after the closed port that has caused the death.
+        """
+        missed = set(absent)
+        before = self._watches
+        self._watches = {
+            listener: watch
+            for listener, watch in before.items()
+            if watch.opened_at < inf and not missed.isdisjoint(watch.node_ids)
+        }
+        for listener, nodes in islice(_by_listener(live).items(), MAX_WATCHES):
+            watch = self._watches[listener] = before.get(listener) or _Watch()
+            watch.node_ids = [*sorted(missed.intersection(watch.node_ids)), *(one.node_id for one in nodes)]
+            if watch.attempt is None:
+                self._open(watch, listener, nodes[0], now)
+        wanted = tuple(watch.attempt for watch in self._watches.values() if watch.attempt is not None)
+        if wanted != self.wanted:
+            self.wanted = wanted
+        closed = (watch for watch in self._watches.values() if watch.attempt is None)
+        self.deadline = min((watch.retry_at for watch in closed), default=inf)
+
+    def _open(self, watch: _Watch, listener: Address, node: NodeRegister, now: float) -> None:
+        """Connect if that is due. Without keys, a register could point anywhere, so a ping goes first."""
+        is_due = watch.retry_at <= now
+        if not self._is_authentic(node.peer):
+            if is_due:
+                self._ping(node.node_id, now)
+                watch.retry_at, watch.pings = now + _delay_after(watch.pings), watch.pings + 1
+        elif is_due or watch.pings:
+            self._attempts += 1
+            watch.attempt = Attempt(
+                listener, self._attempts, is_marked=node.is_listener_marked, is_watch=True
+            )
+            watch.pings = 0
+
+    def changed(self, attempt: Attempt, change: TcpEvent, now: float) -> None:
+        """Handle an event on a watch. Call `watch` afterwards."""
+        watch = self._watches.get(attempt.listener)
+        if watch is None or watch.attempt != attempt:
+            return
+        if change is TcpEvent.OPENED:
+            watch.opened_at = now
+            for node_id in watch.node_ids:
+                self.refute(node_id, now)
+            return
+        if now - watch.opened_at >= STABLE_AFTER:
+            watch.failures = 0
+        # A listener that is full closes each connection at once, so a repeated closure shows nothing.
+        if change is TcpEvent.ENDED and not watch.failures:
+            self.add(watch.node_ids, now)
+        watch.attempt, watch.opened_at = None, inf
+        watch.retry_at, watch.failures = now + _delay_after(watch.failures), watch.failures + 1
+
+
+def _delay_after(failures: int) -> float:
+    return backoff(failures, initial=RETRY_DELAY, maximum=MAX_BACKOFF)
+
+
+def _by_listener(nodes: Iterable[NodeRegister]) -> dict[Address, list[NodeRegister]]:
+    processes: dict[Address, list[NodeRegister]] = {}
+    for node in nodes:
+        if (listener := node.listener) is not None:
+            processes.setdefault(listener, []).append(node)
+    return processes

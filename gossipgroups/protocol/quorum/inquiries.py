@@ -1,0 +1,149 @@
+"""Passes the list of absent nodes between peers.
+
+A new process has never met the nodes that were lost before its start, and would take their jobs at once. It
+therefore asks the workers and seeds that it meets first, and adopts their lists. The question also makes a
+seed keep such a list, so that the list outlives the last worker on the seed's side of a partition.
+
+A node without a majority keeps asking, because it may miss nodes that have long been replaced. If a worker
+with a majority does not miss them, that worker runs the jobs anyway, and further waiting prevents nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import dataclass
+from math import inf
+
+from gossipgroups.config import Config
+from gossipgroups.protocol.ids import NodeId, Peer
+from gossipgroups.protocol.quorum.absent import AbsentNode, unpack_tags
+from gossipgroups.protocol.quorum.electorate import Electorate
+from gossipgroups.protocol.quorum.exits import MAX_WATCHES, Exits
+from gossipgroups.protocol.quorum.workers import Workers
+from gossipgroups.protocol.state import State
+from gossipgroups.protocol.versions import QUORUM_PROTOCOL
+from gossipgroups.protocol.wire.codec import pack_section
+from gossipgroups.protocol.wire.messages import Absent, AskAbsent
+from gossipgroups.protocol.wire.outbox import Outbox
+
+NEW_PERIODS = 10
+"""Probe periods after its first answer in which a node is new. It may have met only other new nodes."""
+GIVE_UP_PERIODS = 2
+"""Probe periods for which a question is repeated. Only relays may reach the peer."""
+MIN_RETRY_PERIODS = 0.1
+RECHECK_PERIODS = 5
+"""Probe periods between the questions of a node without a majority."""
+MAX_SEEDS = 8
+
+
+@dataclass(slots=True)
+class _Question:
+    ends_at: float
+    send_at: float = -inf
+    after: bytes = b""
+    """The last node id of the previous page."""
+
+
+class Inquiries:
+    """One node's questions. Times are in seconds on the node's clock."""
+
+    def __init__(
+        self,
+        state: State,
+        electorate: Electorate,
+        workers: Workers,
+        exits: Exits,
+        outbox: Outbox,
+        ack_timeout: Callable[[], float],
+        config: Config,
+    ) -> None:
+        self.deadline = inf
+        """When `step` must be called even if nothing changes."""
+        self._state = state
+        self._electorate = electorate
+        self._workers = workers
+        self._exits = exits
+        self._outbox = outbox
+        self._ack_timeout = ack_timeout
+        self._period = config.probe_period
+        self._open: dict[NodeId, _Question] = {}
+        self._asked: set[NodeId] = set()
+        self._is_answered = False
+        """Whether an informed worker has answered, or all that were asked."""
+        self._new_until = inf
+        self._recheck_at = -inf
+        self._rechecks = 0
+
+    @property
+    def is_informed(self) -> bool:
+        """Whether the node has its peers' list, or has nobody to ask."""
+        return self._is_answered or not self._open
+
+    @property
+    def has_questions(self) -> bool:
+        """Whether any answer is outstanding."""
+        return bool(self._open)
+
+    def step(
+        self, peers: Sequence[NodeId], seeds: Collection[NodeId], has_majority: bool, now: float
+    ) -> None:
+        """Send the questions that are due. `peers` are the other live nodes that are not suspected."""
+        nodes = self._state.replica.nodes
+        peers = [one for one in peers if nodes[one].protocols >= QUORUM_PROTOCOL]  # until 0.11.0
+        workers = [node_id for node_id in peers if node_id in self._workers.ids]
+        wanted = sorted(set(peers).intersection(seeds))[:MAX_SEEDS]
+        if now < self._new_until:
+            wanted += workers[:MAX_WATCHES]
+        for node_id in wanted:
+            if node_id not in self._asked:
+                self._ask(node_id, now)
+
+        must_recheck = bool(workers and self._electorate.absent) and not has_majority
+        if must_recheck and now >= self._recheck_at:
+            self._recheck_at, self._rechecks = now + RECHECK_PERIODS * self._period, self._rechecks + 1
+            self._ask(workers[self._rechecks % len(workers)], now)
+
+        self._send(set(peers), now)
+        times = [min(question.send_at, question.ends_at) for question in self._open.values()]
+        self.deadline = min([*times, self._recheck_at if must_recheck else inf])
+
+    def _ask(self, node_id: NodeId, now: float) -> None:
+        self._asked.add(node_id)
+        self._open.setdefault(node_id, _Question(now + GIVE_UP_PERIODS * self._period))
+
+    def _send(self, peers: Collection[NodeId], now: float) -> None:
+        for node_id, question in list(self._open.items()):
+            if now >= question.ends_at or node_id not in peers:
+                del self._open[node_id]
+            elif now >= question.send_at:
+                question.send_at = now + max(self._ack_timeout(), MIN_RETRY_PERIODS * self._period)
+                section = AskAbsent(question.after, has_jobs=int(bool(self._workers.groups)), exited=[])
+                self._outbox.add(self._state.replica.nodes[node_id].peer, pack_section(section))
+
+    def forget(self, node_id: NodeId) -> None:
+        """Drop a node that is no longer live."""
+        self._asked.discard(node_id)
+
+    def on_answer(self, peer: Peer, answer: Absent, now: float) -> None:
+        """Handle a page of a peer's list. Call `step` afterwards."""
+        question = self._open.get(peer.node_id)
+        if question is None or question.after != answer.after:
+            return
+        listed = [entry.node_id for entry in answer.absentees]
+        is_last = not (answer.has_more and listed)
+        self._exits.add((node_id for node_id in answer.exited if node_id != self._state.me), now)
+        if now < self._new_until:
+            for entry in answer.absentees:
+                self._electorate.adopt(AbsentNode.decode(entry, now), now)
+        elif self._workers.tags <= unpack_tags(answer.vouches_for):
+            covered = [one for one in self._electorate.absent if one > answer.after]
+            self._electorate.retire_unless(
+                listed, (one for one in covered if is_last or one <= listed[-1]), now
+            )
+
+        if is_last:
+            del self._open[peer.node_id]
+            self._is_answered |= bool(answer.vouches_for) or not self._open
+            self._new_until = min(self._new_until, now + NEW_PERIODS * self._period)
+        else:
+            self._open[peer.node_id] = _Question(now + GIVE_UP_PERIODS * self._period, after=listed[-1])

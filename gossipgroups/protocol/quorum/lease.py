@@ -1,0 +1,156 @@
+"""Lets a node keep its runs for as long as all workers, or half of the voters, answer it.
+
+The lease lasts for `LEASE_PERIODS` from the pings that they have acked, directly or through a relay. A busy
+report counts as an ack, because the peer's kernel has answered.
+
+Regular probes renew the lease in an idle cluster, so that it costs no traffic. A few consecutive ones stand
+for all voters while nearly none is silent, because a partition would fail some of them, and soon cause
+suspicions. Otherwise the node pings the voters.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Collection, Iterable, Mapping
+from math import inf
+
+from gossipgroups.protocol.ids import NodeId
+from gossipgroups.protocol.quorum.standing import Tally
+
+LEASE_PERIODS = 12
+"""Probe periods for which acks let a node keep its runs."""
+RENEW_PERIODS = 5
+"""The age of a lease at which the node pings voters. Regular probes renew it before that."""
+RETRY_PERIODS, LAPSED_RETRY_PERIODS = 0.5, 2
+"""Probe periods between those pings, before and after the end of the lease."""
+GRACE_PERIODS = 2
+"""Probe periods in which a node must find its peers after its first call, or after a stall."""
+STREAK = 3
+"""Consecutive regular probes whose acks stand for all voters."""
+MAX_SILENT_SHARE = 1 / 8
+"""The share of silent voters from which on they do not."""
+SPARE_PINGS = 2
+
+Hosts = Mapping[str, list[NodeId]]
+"""The live nodes on each of the other hosts."""
+
+
+class Lease:
+    """One node's lease. Times are in seconds on the node's clock."""
+
+    def __init__(self, probe_period: float, ping: Callable[[NodeId, float], None]) -> None:
+        self._period = probe_period
+        self._ping = ping
+        self._duration = LEASE_PERIODS * probe_period
+        self._ends_at = -inf
+        self._ping_at = -inf
+        """The earliest time of the next pings."""
+        self._has_pinged = False
+        """Whether it has pinged voters since the last renewal."""
+        self._acked_at: dict[NodeId, float] = {}
+        """When the latest ping that each node has acked was sent."""
+        self._streak: deque[float] = deque(maxlen=STREAK)
+        self._trusts_streak = False
+        self._needs_acks = False
+        self._resumed_at = -inf
+
+    def is_valid(self, now: float) -> bool:
+        """Return whether the node may keep its runs."""
+        return not self._needs_acks or now < self._ends_at
+
+    def is_due(self, now: float) -> bool:
+        """Return whether the node waits for acks."""
+        return self._needs_acks and now >= self._renew_at
+
+    def next_step(self, now: float) -> float:
+        """Return when `step` must be called even if no ack arrives."""
+        if not self._needs_acks:
+            return inf
+        ping_at = max(self._renew_at, self._ping_at)
+        return min(ping_at, self._ends_at) if now < self._ends_at else ping_at
+
+    def begin(self, now: float) -> None:
+        """Give a node that has made its first call the time to ask its voters."""
+        self._ends_at = max(self._ends_at, now + GRACE_PERIODS * self._period)
+        self._needs_acks = True
+
+    def end(self) -> None:
+        """Stop renewing, because the node has no jobs."""
+        self._ends_at, self._needs_acks = -inf, False
+
+    def on_probe(self, target: NodeId, begun: float, *, is_regular: bool, is_acked: bool) -> None:
+        """Record the end of a probe."""
+        if not is_acked:
+            self._streak.clear()
+        elif begun >= self._resumed_at:
+            self._acked_at[target] = max(begun, self._acked_at.get(target, -inf))
+            if is_regular:
+                self._streak.append(begun)
+                if self._trusts_streak and len(self._streak) == STREAK:
+                    self._renew(self._streak[0])
+
+    def on_stall(self, seconds: float, now: float) -> None:
+        """Count a stall, which the node's clock omits, but leave the node the time to find its peers.
+
+        A process that has held the GIL has kept its claims, so it must not cancel its runs.
+        """
+        self._ends_at = max(self._ends_at - seconds, min(self._ends_at, now + GRACE_PERIODS * self._period))
+        self._resumed_at, self._ping_at = now, -inf
+        self._acked_at.clear()
+        self._streak.clear()
+
+    def forget(self, node_id: NodeId) -> None:
+        """Drop a node that is no longer live."""
+        self._acked_at.pop(node_id, None)
+
+    def step(self, tally: Tally, hosts: Hosts, workers: Collection[NodeId] | None, now: float) -> None:
+        """Renew the lease from the acks so far, and ping voters if it is due.
+
+        `workers` is `None` if one of them is absent. The nodes in `hosts` are in order of preference.
+        """
+        if not self._needs_acks:
+            self._renew(now)
+        heard_at = {host: self._latest_ack(node_ids) for host, node_ids in hosts.items()}
+        needed = (tally.voters + 1) // 2 - 1
+        """Half of the voters, without this node's own host."""
+        working = (
+            None if workers is None else [h for h, ids in hosts.items() if any(i in workers for i in ids)]
+        )
+        self._needs_acks = needed > 0 and working != []
+        self._trusts_streak = tally.voters - tally.reached < MAX_SILENT_SHARE * tally.voters
+        if not self._needs_acks:
+            return
+        if len(heard_at) >= needed:
+            self._renew(sorted(heard_at.values(), reverse=True)[needed - 1])
+        if working:
+            self._renew(min(heard_at[host] for host in working))
+        if now >= max(self._renew_at, self._ping_at):
+            self._ping_voters(hosts, heard_at, needed, working, now)
+
+    def _ping_voters(
+        self, hosts: Hosts, heard_at: Mapping[str, float], needed: int, working: list[str] | None, now: float
+    ) -> None:
+        """Ping about as many hosts as a renewal needs, and on a retry all that have not answered."""
+        fresh_since = now - (RENEW_PERIODS - 1) * self._period
+        stale = [host for host in hosts if heard_at[host] < fresh_since]
+        if len(hosts) < needed and not working:
+            stale = []  # their acks would not suffice
+        elif not self._has_pinged:
+            shortfall = needed - (len(hosts) - len(stale))
+            stale_workers = [host for host in working or () if host in stale]
+            stale = stale_workers if 0 < len(stale_workers) <= shortfall else stale[: shortfall + SPARE_PINGS]
+        for host in stale:
+            self._ping(hosts[host][0], now)
+        self._has_pinged = True
+        self._ping_at = now + (RETRY_PERIODS if now < self._ends_at else LAPSED_RETRY_PERIODS) * self._period
+
+    @property
+    def _renew_at(self) -> float:
+        return self._ends_at - self._duration + RENEW_PERIODS * self._period
+
+    def _renew(self, since: float) -> None:
+        if since + self._duration > self._ends_at:
+            self._ends_at, self._has_pinged = since + self._duration, False
+
+    def _latest_ack(self, node_ids: Iterable[NodeId]) -> float:
+        return max(self._acked_at.get(node_id, -inf) for node_id in node_ids)

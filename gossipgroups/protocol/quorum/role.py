@@ -1,0 +1,96 @@
+"""Makes a node a *witness* when it first has jobs, or when a node with jobs asks it as a seed.
+
+Only witnesses apply the quorum rules. Other nodes vote by acking pings, and pay nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from math import inf
+
+from gossipgroups.config import Config
+from gossipgroups.protocol.ids import Peer
+from gossipgroups.protocol.quorum.answers import empty_answer
+from gossipgroups.protocol.quorum.standing import QuorumReport, Standing
+from gossipgroups.protocol.quorum.witness import Witness
+from gossipgroups.protocol.swim.connections import Attempt
+from gossipgroups.protocol.wire.codec import pack_section
+from gossipgroups.protocol.wire.messages import Absent, AskAbsent
+from gossipgroups.protocol.wire.outbox import Outbox
+
+_UNRESTRICTED, _NO_REPORT = Standing(), QuorumReport()
+
+
+class QuorumRole:
+    """One node's part in the quorum rules. Times are in seconds on the node's clock."""
+
+    def __init__(self, create: Callable[[], Witness], outbox: Outbox, config: Config) -> None:
+        self.witness: Witness | None = None
+        self._create = create
+        self._outbox = outbox
+        self._config = config
+        self._parts: tuple[tuple[Attempt, ...], tuple[Attempt, ...]] = (), ()
+        self._connections: tuple[Attempt, ...] = ()
+
+    @property
+    def standing(self) -> Standing:
+        """What the node's jobs may do. It is replaced only when it changes."""
+        return _UNRESTRICTED if self.witness is None else self.witness.standing
+
+    @property
+    def report(self) -> QuorumReport:
+        """What an operator must know."""
+        return _NO_REPORT if self.witness is None else self.witness.report
+
+    @property
+    def deadline(self) -> float:
+        """When `tick` is next due."""
+        return inf if self.witness is None else self.witness.deadline
+
+    def tick(self, now: float) -> None:
+        """Apply the rules, if anything has changed or is due."""
+        if self.witness is not None and now >= self.witness.deadline:
+            self.witness.step(now)
+
+    def set_groups(self, groups: frozenset[str], now: float) -> None:
+        """Set the groups in which the node has jobs."""
+        if (witness := self._become_witness(now)) is not None:
+            witness.set_groups(groups, now)
+            self.tick(now)
+
+    def with_watches(self, connections: tuple[Attempt, ...]) -> tuple[Attempt, ...]:
+        """Add the watches to the detector's connections. The result is replaced only when it changes."""
+        if self.witness is None:
+            return connections
+        watches = self.witness.exits.wanted
+        if self._parts[0] is not connections or self._parts[1] is not watches:
+            self._parts, self._connections = (connections, watches), connections + watches
+        return self._connections
+
+    def on_stall(self, seconds: float, now: float) -> None:
+        """Handle a stall of this process, or a suspension of its machine."""
+        if self.witness is not None:
+            self.witness.on_stall(seconds, now)
+
+    def on_question(self, peer: Peer, question: AskAbsent, now: float) -> None:
+        """Answer a peer or a command, once its address is validated."""
+        if self._outbox.withholds(peer):
+            return
+        witness = self._become_witness(now) if question.has_jobs else self.witness
+        if witness is None:
+            answer = empty_answer(question.after, self._config)
+        else:
+            witness.forget(question.exited, now)
+            answer = witness.answer(question.after, now)
+        self._outbox.answer(peer, pack_section(answer))
+
+    def on_answer(self, peer: Peer, answer: Absent, now: float) -> None:
+        """Handle a peer's list of absent nodes."""
+        if self.witness is not None:
+            self.witness.on_answer(peer, answer, now)
+
+    def _become_witness(self, now: float) -> Witness | None:
+        if self.witness is None and self._config.doubt_timeout != 0:
+            self.witness = self._create()
+            self.witness.recall_losses(now)
+        return self.witness

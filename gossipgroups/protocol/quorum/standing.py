@@ -1,0 +1,67 @@
+"""The results of the quorum rules: what a node's jobs may do, and what an operator must know."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from math import inf
+from types import MappingProxyType
+from typing import NamedTuple, TypeAlias
+
+from gossipgroups.protocol.ids import Address, NodeId
+
+ClaimRecords: TypeAlias = Mapping[str, bytes]
+"""A node's encoded claims, by job id."""
+
+
+class Standing(NamedTuple):
+    """What a node's jobs may do."""
+
+    may_keep: bool = True
+    """Whether it has a lease. Without one, it must cancel its runs."""
+    may_start: bool = True
+    """Whether it may start the shards that none of the `holders` can be running."""
+    is_informed: bool = True
+    """Whether it knows enough of the cluster to make its first claims."""
+    holders: Mapping[NodeId, ClaimRecords | None] = MappingProxyType({})
+    """The absent workers that may still run jobs, with their last claims, or `None` if those are unknown."""
+
+
+class Absence(NamedTuple):
+    """An absent node that still has a vote."""
+
+    node_id: NodeId
+    name: str
+    address: Address
+    is_worker: bool
+
+
+class Tally(NamedTuple):
+    """A count of the voters. All numbers are those of hosts, and are 0 in a node that does not count."""
+
+    voters: int = 0
+    reached: int = 0
+    """The voters that answer, including the node's own host."""
+    has_all_workers: bool = True
+    """Whether no worker is absent or silent."""
+    absent: tuple[Absence, ...] = ()
+
+    @property
+    def has_majority(self) -> bool:
+        """Whether no node out of reach can keep a job of this node's groups running."""
+        return self.has_all_workers or 2 * self.reached > self.voters
+
+
+class QuorumReport(NamedTuple):
+    """The state of the quorum rules, for logs, metrics and commands."""
+
+    has_jobs: bool = False
+    tally: Tally = Tally()
+    has_lease: bool = True
+    is_waiting: bool = False
+    """Whether jobs wait until hosts return, are replaced or are forgotten."""
+    silent_seeds: tuple[Address, ...] = ()
+    """The seeds for which a new node waits before its first job."""
+    held_until: float = -inf
+    """When the claims of absent workers end, on the node's clock. It is infinite while jobs wait."""
+    timed_out: tuple[Absence, ...] = ()
+    """The workers whose claims `Config.doubt_timeout` has ended most recently."""

@@ -1,0 +1,276 @@
+"""Connects the quorum rules to each other, and to a node's failure detector."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from math import inf
+
+from gossipgroups.config import Config
+from gossipgroups.protocol.ids import Address, NodeId, Peer
+from gossipgroups.protocol.joining.seeds import SeedList
+from gossipgroups.protocol.quorum.absent import ANY_JOB, pack_tags
+from gossipgroups.protocol.quorum.answers import empty_answer, with_page
+from gossipgroups.protocol.quorum.electorate import Electorate
+from gossipgroups.protocol.quorum.exits import Exits
+from gossipgroups.protocol.quorum.inquiries import Inquiries
+from gossipgroups.protocol.quorum.lease import Lease
+from gossipgroups.protocol.quorum.standing import QuorumReport, Standing, Tally
+from gossipgroups.protocol.quorum.workers import Workers
+from gossipgroups.protocol.registers import MembershipRegister, NodeRegister, Register
+from gossipgroups.protocol.state import State
+from gossipgroups.protocol.status import Status
+from gossipgroups.protocol.swim.connections import Attempt, TcpEvent
+from gossipgroups.protocol.swim.detector import Detector
+from gossipgroups.protocol.swim.probe import Probe, Purpose
+from gossipgroups.protocol.wire.messages import MAX_EXITED, MAX_TAGS, Absent
+from gossipgroups.protocol.wire.outbox import Outbox
+
+SEED_WAIT = 60.0
+"""Seconds for which a new node that has met no other host waits for two or more silent seeds."""
+SEED_MEMORY = 600.0
+"""Seconds for which a loss counts if no node with jobs has seen it. A fleet may have been switched off."""
+
+
+class Witness:
+    """The quorum rules of one node. Times are in seconds on the node's clock."""
+
+    def __init__(
+        self,
+        state: State,
+        detector: Detector,
+        seeds: SeedList,
+        outbox: Outbox,
+        is_authentic: Callable[[Peer], bool],
+        config: Config,
+        started_at: float,
+    ) -> None:
+        self.standing = Standing()
+        self.report = QuorumReport()
+        self._state = state
+        self._detector = detector
+        self._seeds = seeds
+        self._config = config
+        self._workers = Workers(state.replica, state.live)
+        self.exits = Exits(is_authentic, self._ping)
+        self._electorate = Electorate(state, self._workers, self.exits, config)
+        self._lease = Lease(config.probe_period, self._ping)
+        self._inquiries = Inquiries(
+            state, self._electorate, self._workers, self.exits, outbox, detector.prober.ack_timeout, config
+        )
+        doubt_timeout = inf if config.doubt_timeout is None else config.doubt_timeout
+        self._awaits_seeds_until = started_at + min(SEED_WAIT, doubt_timeout)
+        self._memory = SEED_MEMORY
+        """For how long the losses that this node sees can count."""
+        self._live = set(state.live.ids)
+        """The live nodes at the last step."""
+        self._live_version = state.live.version
+        self._workers.add(self._live)
+        self._deadline = -inf
+        self._stepped_at = -inf
+
+    # Input. Each change makes a step due.
+
+    def recall_losses(self, now: float) -> None:
+        """Count the nodes that were lost before this one became a witness.
+
+        Without watches, it has also taken exits for losses. They therefore expire with their claims, unless
+        the node is alone, and probably cut off.
+        """
+        state, electorate = self._state, self._electorate
+        is_alone = len(electorate.hosts_of(state.live.ids)) == 1
+        memory = SEED_MEMORY if is_alone else electorate.hold_time
+        for node_id in sorted(state.live.lost):
+            lost_at = state.sightings.changed_at.get(node_id, -inf)
+            if now < lost_at + memory:
+                node = electorate.describe(node_id, lost_at, lost_at + memory)
+                node.claims = None  # it cannot know whether it has had a majority
+                electorate.adopt(node, now)
+
+    def set_groups(self, groups: frozenset[str], now: float) -> None:
+        """Set the groups in which this node has jobs."""
+        if not groups:
+            self._lease.end()
+        elif not self._workers.groups:
+            self._lease.begin(now)
+            self._memory = inf
+        self._workers.set_groups(groups)
+        self._deadline = -inf
+
+    def on_merged(self, register: Register) -> None:
+        """Handle a register that has changed the replica."""
+        is_new_worker = isinstance(register, MembershipRegister) and self._workers.on_record(register)
+        if is_new_worker or isinstance(register, NodeRegister):
+            self._deadline = -inf
+
+    def on_probe_end(self, probe: Probe, is_acked: bool) -> None:
+        """Handle the ack or the timeout of a probe."""
+        was_due, is_regular = self._lease.is_due(self._stepped_at), probe.purpose is Purpose.ROUND
+        self._lease.on_probe(probe.target, probe.begun, is_regular=is_regular, is_acked=is_acked)
+        if is_acked and (self.exits.refute(probe.target, probe.begun) or was_due or not is_regular):
+            self._deadline = -inf
+
+    def on_busy(self, node_id: NodeId, now: float) -> None:
+        """Handle a report that a suspect's kernel answers."""
+        self._lease.on_probe(node_id, now, is_regular=False, is_acked=True)
+        self._deadline = -inf
+
+    def on_stall(self, seconds: float, now: float) -> None:
+        """Handle a stall of this process, or a suspension of its machine."""
+        if seconds >= self._config.probe_period:
+            self._lease.on_stall(seconds, now)
+            self._deadline = -inf
+
+    def on_connection(self, attempt: Attempt, change: TcpEvent, now: float) -> None:
+        """Handle an event on a watch."""
+        self.exits.changed(attempt, change, now)
+        self._deadline = -inf
+
+    def on_answer(self, peer: Peer, answer: Absent, now: float) -> None:
+        """Handle a peer's list of absent nodes."""
+        self._inquiries.on_answer(peer, answer, now)
+        self._deadline = -inf
+
+    def forget(self, node_ids: list[NodeId], now: float) -> None:
+        """Take an operator's word that these nodes have exited, unless they are live."""
+        if dead := [node_id for node_id in node_ids if node_id not in self._state.live]:
+            self.exits.add(dead, now)
+            self._deadline = -inf
+
+    # Steps.
+
+    @property
+    def deadline(self) -> float:
+        """When `step` is due."""
+        if self._state.own.status is Status.LEFT:
+            return inf
+        if self._state.live.version != self._live_version:
+            return -inf
+        return min(self._deadline, self._lease.next_step(self._stepped_at))
+
+    def step(self, now: float) -> None:
+        """Update `standing` and `report`, and send the pings and questions that are due."""
+        electorate = self._electorate
+        self._follow_live_set(now)
+        tally = self._count(now)
+        while electorate.retire(tally, now):
+            tally = self._count(now)
+        self._contact_peers(tally, now)
+
+        has_lease, holders = self._lease.is_valid(now), electorate.holders(now)
+        silent_seeds = self._awaited_seeds(tally, now)
+        # In a tie, each side may hand over its own shards, once it knows which workers are on the other.
+        is_settled_tie = 2 * tally.reached == tally.voters and electorate.silent().isdisjoint(
+            self._workers.ids
+        )
+        standing = Standing(
+            may_keep=has_lease,
+            may_start=has_lease and (tally.has_majority or is_settled_tie),
+            is_informed=self._inquiries.is_informed and not silent_seeds,
+            holders={node_id: node.claims for node_id, node in holders.items()},
+        )
+        if standing != self.standing:
+            self.standing = standing
+        held_until = max((node.outvoted_at + electorate.hold_time for node in holders.values()), default=-inf)
+        self.report = QuorumReport(
+            has_jobs=bool(self._workers.groups),
+            tally=tally,
+            has_lease=has_lease,
+            is_waiting=held_until == inf or not has_lease,
+            silent_seeds=silent_seeds,
+            held_until=held_until,
+            timed_out=electorate.timed_out,
+        )
+        self._stepped_at = now
+        self._deadline = min(
+            electorate.next_change(tally, now), self.exits.deadline, self._inquiries.deadline
+        )
+        if silent_seeds:  # a closed port or a new list of seeds also ends the wait
+            self._deadline = min(self._deadline, self._awaits_seeds_until, now + self._config.probe_period)
+
+    def _follow_live_set(self, now: float) -> None:
+        live, nodes = self._state.live, self._state.replica.nodes
+        if live.version == self._live_version:
+            return
+        before, self._live, self._live_version = self._live, set(live.ids), live.version
+        for node_id in sorted(before - self._live):
+            may_run = node_id in live.lost or self.exits.is_connected(node_id)
+            if may_run and node_id in nodes:
+                self._electorate.absent[node_id] = self._electorate.describe(node_id, now, now + self._memory)
+            elif node_id in nodes and nodes[node_id].status is Status.DEAD:
+                self.exits.add([node_id], now)  # for new peers, which may have had no watch yet
+            self._workers.ids.discard(node_id)
+            self._lease.forget(node_id)
+            self._inquiries.forget(node_id)
+        for node_id in self._live - before:
+            self.exits.refute(node_id, now)
+        self._workers.add(self._live - before)
+
+    def _count(self, now: float) -> Tally:
+        """Count the votes, and apply the result to the lease and to the absent nodes."""
+        tally = self._electorate.count()
+        if self._workers.groups:
+            misses_worker = any(one.is_worker for one in tally.absent)
+            self._lease.step(tally, self._other_hosts(), None if misses_worker else self._workers.ids, now)
+        self._electorate.follow_majority(tally, self._lease.is_valid(now), now)
+        return tally
+
+    def _other_hosts(self) -> dict[str, list[NodeId]]:
+        """Return the live nodes by host, with those first that are the most likely to answer."""
+        nodes, suspects = self._state.replica.nodes, self._state.live.suspects
+        hosts: dict[str, list[NodeId]] = {}
+        for node_id in sorted(self._peers(), key=suspects.__contains__):
+            hosts.setdefault(nodes[node_id].address.host, []).append(node_id)
+        hosts.pop(self._state.own.address.host, None)
+        return hosts
+
+    def _peers(self) -> list[NodeId]:
+        """Return the other nodes, workers first. They follow this node's id, which spreads the load."""
+        present = self._electorate.present()
+        position = present.index(self._state.me)
+        ring = present[position + 1 :] + present[:position]
+        return sorted(ring, key=lambda node_id: node_id not in self._workers.ids)
+
+    def _contact_peers(self, tally: Tally, now: float) -> None:
+        nodes, own = self._state.replica.nodes, self._state.own
+        peers = self._peers()
+        if own.listener is not None:  # a process that cannot accept connections makes none
+            doubtful = [node_id for node_id in self._state.live.ids if node_id in self.exits]
+            others = (nodes[node_id] for node_id in (*peers, *doubtful))
+            self.exits.watch(
+                (one for one in others if one.listener != own.listener), self._electorate.absent, now
+            )
+        healthy = [node_id for node_id in peers if node_id not in self._state.live.suspects]
+        self._inquiries.step(healthy, self._seeds.live_nodes(), tally.has_majority, now)
+
+    def _awaited_seeds(self, tally: Tally, now: float) -> tuple[Address, ...]:
+        """Return the silent seeds, if so many are silent that this new node is probably cut off."""
+        if tally.reached > 1:
+            self._awaits_seeds_until = -inf
+        if now >= self._awaits_seeds_until:
+            return ()
+        seeds, own_host = self._seeds, self._state.own.address.host
+        silent = tuple(seed for seed in seeds.usable if seed.host != own_host and not seeds.is_found(seed))
+        return silent if len({seed.host for seed in silent}) > 1 else ()
+
+    def _ping(self, node_id: NodeId, now: float) -> None:
+        # A probe of a predecessor would declare it dead, and so change the live set during a step.
+        if self._state.replica.nodes[node_id].address != self._state.own.address:
+            self._detector.probe(node_id, Purpose.VOTE, now)
+
+    def answer(self, after: bytes, now: float) -> Absent:
+        """Return a page of the absent nodes. It includes the silent suspects, which the asker may lack."""
+        if now >= self.deadline:
+            self.step(now)
+        electorate, report, tags = self._electorate, self.report, self._workers.tags | {ANY_JOB}
+        suspects = [electorate.describe(node_id, now, now + self._memory) for node_id in electorate.silent()]
+        is_running = report.has_jobs and report.has_lease and report.tally.has_majority
+        can_vouch = is_running and self.standing.is_informed and not self._inquiries.has_questions
+        answer = empty_answer(after, self._config)._replace(
+            exited=self.exits.latest(MAX_EXITED),
+            vouches_for=pack_tags(tags) if can_vouch and len(tags) <= MAX_TAGS else b"",
+            has_jobs=int(report.has_jobs),
+            is_waiting=int(report.is_waiting),
+            voters=report.tally.voters,
+            reached=report.tally.reached,
+        )
+        return with_page(answer, [*electorate.absent.values(), *suspects], now)
