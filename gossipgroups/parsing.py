@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import fields
 
-from gossipgroups.config import BOOLEANS, PRESETS, RATES_AND_FACTORS, Config
+from gossipgroups.config import BOOLEANS, MAY_BE_UNLIMITED, PRESETS, RATES_AND_FACTORS, Config
 from gossipgroups.errors import InvalidValue, shortened
 from gossipgroups.protocol.keys import looks_like_key
 
@@ -24,6 +24,10 @@ MAX_DURATION_LENGTH = 100
 """Longer text is rejected without being matched."""
 
 TRUE_WORDS, FALSE_WORDS = ("yes", "true", "on", "1"), ("no", "false", "off", "0")
+FOREVER = "forever"
+"""The documented spelling of a time without a limit."""
+_UNLIMITED_WORDS = (FOREVER, "for ever", "never", "none", "null", "unlimited", "infinite")
+"""These are accepted too, as are Python's spellings of infinity."""
 
 _SPELLINGS = {
     "1e-6": "us µs μs usec usecs microsecond microseconds",
@@ -115,7 +119,10 @@ def parse_assignments(assignments: Iterable[str]) -> dict[str, str]:
 
 
 def parse_overrides(overrides: Mapping[str, object]) -> dict[str, float]:
-    """Convert values to the types of their `Config` fields. `Config` itself checks their ranges."""
+    """Convert values to the types of their `Config` fields. `Config` itself checks their ranges.
+
+    No limit becomes infinity, because `None` means that an argument was not given.
+    """
     return {name: _parse_field(name, value) for name, value in overrides.items()}
 
 
@@ -129,11 +136,18 @@ def is_duration(name: str) -> bool:
     return CONFIG_FIELDS[name] != "int" and name not in RATES_AND_FACTORS
 
 
+def format_field(value: float | None, unit: str = "") -> str:
+    """Return the value of a `Config` field for display, in a form that `parse_overrides` accepts."""
+    return FOREVER if value is None else f"{value:g}{unit}"
+
+
 def _parse_field(name: str, value: object) -> float:
     if name not in CONFIG_FIELDS:
         hint = suggestion(name, CONFIG_FIELDS) or f"; its fields are {', '.join(CONFIG_FIELDS)}"
         raise InvalidValue(f"Config has no field {quoted(name)}{hint}")
     what, is_integer = f"Config.{name}", CONFIG_FIELDS[name] == "int"
+    if name in MAY_BE_UNLIMITED:
+        return _parse_limit(value, what)
     if is_duration(name):
         return parse_duration(value, what)  # type: ignore[arg-type]  # it rejects other types
     if isinstance(value, int | float):
@@ -144,6 +158,19 @@ def _parse_field(name: str, value: object) -> float:
     if name in BOOLEANS:
         return int(parse_boolean(value, what))
     raise InvalidValue(f"{what} must be {'an integer' if is_integer else 'a number'}, got {quoted(value)}")
+
+
+def _parse_limit(value: object, what: str) -> float:
+    """Like `parse_duration`, but return infinity for no limit."""
+    if value is None or (isinstance(value, str) and value.strip().lower() in _UNLIMITED_WORDS):
+        return math.inf
+    seconds = _seconds(value)
+    if not seconds >= 0:
+        raise InvalidValue(
+            f"{what} must be a number of seconds, a duration such as 30s or 5m, or '{FOREVER}', got "
+            f"{quoted(value)}"
+        )
+    return seconds
 
 
 def _seconds(value: object) -> float:

@@ -10,13 +10,14 @@ Exits with status 1 on an invariant violation.
 from __future__ import annotations
 
 import sys
-from dataclasses import fields
+from dataclasses import asdict
 from pathlib import Path
 
 import click
 
 from gossipgroups.config import Config
 from gossipgroups.errors import InvalidValue
+from gossipgroups.parsing import format_field
 from gossipgroups.simulator.reading import read_text
 from sims.engine import Trace
 from sims.schedules import LARGE_SHARE, BadDocument, Schedule, draw, draw_fleet, load
@@ -60,10 +61,11 @@ def main(
 
 def _timing(config: Config) -> str:
     """Describe how a schedule's settings differ from the default of real programs."""
+    lan = asdict(Config.lan())
     differences = [
-        f"{field.name}={getattr(config, field.name):g} (lan: {getattr(Config.lan(), field.name):g})"
-        for field in fields(config)
-        if getattr(config, field.name) != getattr(Config.lan(), field.name)
+        f"{name}={format_field(value)} (lan: {format_field(lan[name])})"
+        for name, value in asdict(config).items()
+        if value != lan[name]
     ]
     return "config: the lan preset" + (f", but {', '.join(differences)}" if differences else "")
 

@@ -10,7 +10,7 @@ from typing import Any
 
 from gossipgroups.config import PRESETS
 from gossipgroups.formatting.text import counted, printable
-from gossipgroups.parsing import is_duration
+from gossipgroups.parsing import format_field, is_duration
 from gossipgroups.simulator.figures import Figures
 from gossipgroups.simulator.jobs import JobFigures, JobSummary, Spans
 from gossipgroups.simulator.result import COORDINATORS, ENGINES, Result
@@ -56,7 +56,7 @@ def describe(scenario: Scenario) -> str:
     zones = f" in {len(scenario.zones)} zones" if len(scenario.zones) > 1 else ""
     preset = asdict(PRESETS[scenario.preset]())
     overrides = [
-        f"{name}={value:g}s" if is_duration(name) else f"{name}={value:g}"
+        f"{name}={format_field(value, 's' if is_duration(name) else '')}"
         for name, value in asdict(scenario.config).items()
         if value != preset[name]
     ]

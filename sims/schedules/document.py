@@ -18,7 +18,7 @@ from types import UnionType
 from typing import Any, Literal, Union, get_args, get_origin, get_type_hints
 
 from gossipgroups.errors import InvalidValue
-from gossipgroups.parsing import suggestion
+from gossipgroups.parsing import FOREVER, suggestion
 from gossipgroups.testing.latency import Constant, Exponential, Latency, LogNormal, Recorded, Uniform
 from sims.schedules.schedule import Schedule
 from sims.schedules.steps import STEPS, Step
@@ -84,6 +84,11 @@ def _decode(value: Any, expected: Any, path: str) -> Any:
     if hasattr(expected, "__dataclass_fields__"):
         _expect(isinstance(value, dict), path, value, "an object")
         return _decode_object(value, expected, path)
+    if expected == float | None:  # a time limit
+        if value in (None, FOREVER):
+            return None
+        _expect(type(value) in (int, float), path, value, f'a number or "{FOREVER}"')
+        return value
     origin, arguments = get_origin(expected), get_args(expected)
     if origin is tuple:
         _expect(isinstance(value, list), path, value, "a list")

@@ -42,8 +42,9 @@ def test_but_returns_modified_copy_of_frozen_config() -> None:
 
 @pytest.mark.parametrize("value", [-1, float("nan"), float("inf"), 1e9, "1", None, True])
 def test_every_field_rejects_invalid_values(value: object) -> None:
+    valid = [("local_socket", True), ("doubt_timeout", None), ("doubt_timeout", float("inf"))]
     for field in fields(Config):
-        if (field.name, value) != ("local_socket", True):
+        if (field.name, value) not in valid:
             with pytest.raises(InvalidValue, match=f"Config.{field.name} must be"):
                 Config.lan().but(**{field.name: value})
 
@@ -51,6 +52,12 @@ def test_every_field_rejects_invalid_values(value: object) -> None:
 def test_local_socket_accepts_booleans() -> None:
     assert repr(Config(local_socket=False)) == repr(Config(local_socket=0))
     assert repr(Config(local_socket=True)) == repr(Config())
+
+
+def test_an_infinite_doubt_timeout_is_no_limit() -> None:
+    assert Config(doubt_timeout=float("inf")).doubt_timeout is None
+    with pytest.raises(InvalidValue, match="or None for no limit, got 'forever'"):
+        Config().but(doubt_timeout="forever")
 
 
 def test_only_optional_fields_accept_zero() -> None:

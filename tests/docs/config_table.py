@@ -10,6 +10,7 @@ from itertools import pairwise
 from pathlib import Path
 
 from gossipgroups import Config
+from gossipgroups.parsing import FOREVER
 from tests.docs.wrapping import filled
 
 PAGE = Path(__file__).parents[2] / "docs" / "configuration.md"
@@ -17,6 +18,7 @@ PRESETS = ("lan", "local", "wan")
 LINKS = {
     "busy_timeout": "#busy-processes",
     "connections": "networks.md#tcp",
+    "doubt_timeout": "jobs.md#when-jobs-wait",
     "drain_timeout": "api.md#stop",
     "local_socket": "security.md#the-local-socket",
     "return_timeout": "calling.md#short-outages",
@@ -38,8 +40,8 @@ def table() -> str:
     """Return the presets' values in Markdown."""
     rows = [["field", *(f"`{preset}`" for preset in PRESETS)]]
     for name in (field.name for field in fields(Config)):
-        values = (f"{getattr(getattr(Config, preset)(), name):,g}" for preset in PRESETS)
-        rows.append([f"`{name}`", *values])
+        values = (getattr(getattr(Config, preset)(), name) for preset in PRESETS)
+        rows.append([f"`{name}`", *(FOREVER if value is None else f"{value:,g}" for value in values)])
     header, *lines = (f"| {' | '.join(row)} |\n" for row in rows)
     return "".join([header, f"|---|{'--:|' * len(PRESETS)}\n", *lines])
 
