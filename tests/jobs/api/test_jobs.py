@@ -181,15 +181,15 @@ async def test_two_calls_in_one_process_run_the_job_once(cluster, autojump_clock
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("cleanup", "overlaps"), [(9, 0), (11, 1)])
-async def test_stop_drains_jobs_for_up_to_drain_timeout(cluster, autojump_clock, caplog, cleanup, overlaps):
+@pytest.mark.parametrize(("cleanup", "is_late"), [(9, False), (11, True)])
+async def test_stop_drains_jobs_for_up_to_drain_timeout(cluster, autojump_clock, caplog, cleanup, is_late):
     used = []
 
     async def job(coordinator):
         try:
             await cluster.work("a", cleanup=cleanup)
         finally:
-            if not overlaps:
+            if not is_late:
                 with trio.CancelScope(shield=True) if cluster.backend == "trio" else nullcontext():
                     used.append(await coordinator.update_capabilities("g", "drained"))
 
@@ -210,8 +210,8 @@ async def test_stop_drains_jobs_for_up_to_drain_timeout(cluster, autojump_clock,
     cluster.processes.nursery.start_soon(run, "a", program)
     await trio.sleep(10)
     await cluster.start("b", partial(cluster.one, key="job"), wait=30)
-    assert (cluster.starts, cluster.overlaps, used) == (["a", "b"], overlaps, [True] * (1 - overlaps))
-    assert sum("drain_timeout" in line for line in warnings_in(caplog)) == overlaps
+    assert (cluster.starts, cluster.overlaps, used) == (["a", "b"], 0, [] if is_late else [True])
+    assert sum("drain_timeout" in line for line in warnings_in(caplog)) == is_late
 
 
 @pytest.mark.long

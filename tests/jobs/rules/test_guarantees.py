@@ -81,7 +81,7 @@ RULES = {
         (check_no_overlap, SHARDS, [Crash("a"), Wait(1), Start("a")]),
     ),
     "drain before leaving": (
-        (JobTable._finish_drains, "now < self._drain_by and", "False and"),
+        (JobTable._has_runs_outside, "return any(", "return False and any("),
         (check_no_overlap, Workload(shards=7, stops_under_jobs=True), [Stop("a")]),
     ),
     "sole seed waits to be found": (
