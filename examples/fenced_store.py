@@ -23,7 +23,7 @@ from tempfile import TemporaryDirectory
 
 from gossipgroups import fencing_token, get_coordinator, start_in_one
 
-GROUP = "consumers"
+GROUP, JOB = "consumers", "offsets"
 OPTIONS = "preset=local&busy_timeout=1"
 """By default, a paused process keeps its jobs for a minute."""
 
@@ -96,12 +96,16 @@ def run_first(seed: str, path: Path) -> None:
 
     with get_coordinator(f"gossip://{seed}/fenced-store?{OPTIONS}", "first") as coordinator:
         coordinator.join_group(GROUP).get()
-        start_in_one(coordinator, GROUP, job, retry=False)
+        start_in_one(coordinator, GROUP, job, key=JOB, retry=False)
         ended.wait()
 
 
 def show(path: Path) -> None:
     """Start the first consumer, take over while it is paused, and let it resume."""
+
+    def job(stop: threading.Event) -> None:
+        consume("second", path, 36)
+
     with get_coordinator(f"gossip:///fenced-store?{OPTIONS}", "second", seeds=()) as coordinator:
         coordinator.join_group(GROUP, create=True).get()
         command = [sys.executable, __file__, "--first", str(coordinator.node.address), str(path)]
@@ -109,7 +113,7 @@ def show(path: Path) -> None:
             try:
                 os.waitpid(first.pid, os.WUNTRACED)
                 print("first is paused", flush=True)
-                start_in_one(coordinator, GROUP, lambda stop: consume("second", path, 36), retry=False).get()
+                start_in_one(coordinator, GROUP, job, key=JOB, retry=False).get()
             finally:
                 first.send_signal(signal.SIGCONT)
     with closing(Store(path)) as store:
