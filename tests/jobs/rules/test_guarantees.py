@@ -15,7 +15,7 @@ from gossipgroups.jobs.rules.claimant import Claimant
 from gossipgroups.jobs.rules.majority import MajorityClaimant
 from gossipgroups.jobs.runtime import table
 from gossipgroups.jobs.runtime.table import JobTable
-from gossipgroups.testing import BadLines, Crash, Heal, Partition, Pause, Resume, Schedule, Start, Stop, Wait
+from gossipgroups.testing import BadLines, Crash, Partition, Pause, Resume, Schedule, Start, Stop, Wait
 from gossipgroups.testing.strategies import PATIENT
 from tests.jobs.rules.guarantees import CLEANUP, cases, check_handover, check_majority, check_no_overlap
 from tests.jobs.rules.mutation import mutate
