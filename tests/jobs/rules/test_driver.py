@@ -90,9 +90,9 @@ async def rule_steps(monkeypatch, members, keys, shards=None):
             await coordinator.join_group("g", create=True)
             task_status.started(calls.cancel_scope)
             await everyone_joined.wait()
-            run = run_in_one if shards is None else lambda c, g, f, key: run_shards(c, g, shards, f, key=key)
+            run = run_in_one if shards is None else partial(run_shards, count=shards)
             for key in range(keys):
-                calls.start_soon(partial(run, coordinator, "g", partial(job, key), key=key))
+                calls.start_soon(partial(run, coordinator, "g", job=partial(job, key), key=key, retry=False))
 
     everyone_joined = trio.Event()
     with monkeypatch.context() as patch:

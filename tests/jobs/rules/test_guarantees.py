@@ -50,17 +50,15 @@ def test_majority_prevents_overlap(backend, data):
     check_majority(*data.draw(cases(backend, has_majority=True)))
 
 
-@pytest.mark.parametrize("fault", [(Pause("a"), Resume("a")), (Partition(frozenset("a")), Heal())], ids=repr)
-def test_repeated_job_does_not_prolong_an_overlap(fault):
+def test_repeated_job_waits_for_the_cleanup_of_an_outdated_run():
     """The successor's job returns and is called again while the outdated run still cleans up."""
-    begin, end = fault
-    steps = (begin, Wait(10), end, Wait(CLEANUP / 2), Disturb("c", "return"))
+    steps = (Pause("a"), Wait(40), Resume("a"), Wait(CLEANUP / 2), Disturb("c", "return"))
     trial = check_handover(Workload(cleanup=CLEANUP), Schedule(("a", "b", "c"), steps, 0))
-    (outdated, takeover), (_, repeat) = trial.overlaps()
+    ((outdated, takeover),) = trial.overlaps()
+    repeat = next(run for run in trial.runs if run.began > takeover.began)
     assert outdated.app.host == "a"
-    assert outdated.app.node_id in repeat.alive
-    assert repeat.token == takeover.token > outdated.token
-    assert outdated.ended < repeat.began + CLEANUP
+    assert repeat.token > takeover.token > outdated.token
+    assert outdated.ended <= repeat.began
 
 
 SHARDS = Workload(shards=7)
