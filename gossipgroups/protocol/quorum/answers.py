@@ -20,6 +20,7 @@ def empty_answer(after: bytes, config: Config) -> Absent:
         absentees=[],
         exited=[],
         vouches_for=b"",
+        live=0,
         has_jobs=0,
         is_waiting=0,
         voters=0,

@@ -6,7 +6,7 @@ lease until then. Its claims last for that lease and its cleanup, and its vote f
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 from math import inf
 
 from gossipgroups.config import Config
@@ -28,7 +28,8 @@ class Electorate:
 
     def __init__(self, state: State, workers: Workers, exits: Exits, config: Config) -> None:
         self.absent: dict[NodeId, AbsentNode] = {}
-        self.hold_time = LEASE_PERIODS * config.probe_period + config.drain_timeout
+        self._lease_time = LEASE_PERIODS * config.probe_period
+        self.hold_time = self._lease_time + config.drain_timeout
         """For how long an outvoted worker's claims stay in force."""
         self.timed_out: tuple[Absence, ...] = ()
         """The workers whose claims `Config.doubt_timeout` has ended most recently."""
@@ -37,12 +38,16 @@ class Electorate:
         self._exits = exits
         self._vote_time = max(RETIRE_PERIODS * config.probe_period, self.hold_time)
         self._doubt_timeout = inf if config.doubt_timeout is None else config.doubt_timeout
+        self._knows_claims_from = -inf
+        """Before this time, its copies of the peers' claims may date from a time without a majority."""
 
     def describe(self, node_id: NodeId, lost_at: float, expires_at: float) -> AbsentNode:
         """Return what must be remembered of a node in the replica, if it is absent."""
         node, workers = self._state.replica.nodes[node_id], self._workers
-        tags, claims = workers.tags_of(node_id), workers.claims_of(node_id)
-        return AbsentNode(node_id, node.name, node.address, tags, lost_at, expires_at, claims=claims)
+        absent = AbsentNode(node_id, node.name, node.address, workers.tags_of(node_id), lost_at, expires_at)
+        if lost_at >= self._knows_claims_from:
+            absent.claims = workers.claims_of(node_id)
+        return absent
 
     def adopt(self, node: AbsentNode, now: float) -> None:
         """Add a node that a peer misses. The next `count` drops it if this node knows better."""
@@ -96,9 +101,11 @@ class Electorate:
         A mere suspicion resets nothing: if a peer had met an absent node meanwhile, it would report it alive.
         """
         if has_lease and tally.has_majority:
+            self._knows_claims_from = min(self._knows_claims_from, now + self._lease_time)
             for node in self.absent.values():
                 node.outvoted_at = min(node.outvoted_at, now)
         elif not has_lease or 2 * len(self.hosts_of(self.present())) <= tally.voters:
+            self._knows_claims_from = inf
             for node in self.absent.values():
                 node.outvoted_at, node.claims = inf, None
 
@@ -111,12 +118,6 @@ class Electorate:
         for node in ended:
             del self.absent[node.node_id]
         return bool(ended)
-
-    def retire_unless(self, listed: Collection[NodeId], among: Iterable[NodeId], now: float) -> None:
-        """Drop the nodes that a peer with a majority does not list, unless it may not have noticed yet."""
-        for node_id in among:
-            if node_id not in listed and now >= self.absent[node_id].lost_at + self.hold_time:
-                del self.absent[node_id]
 
     def holders(self, now: float) -> dict[NodeId, AbsentNode]:
         """Return the absent workers whose claims are in force."""

@@ -5,7 +5,8 @@ therefore asks the workers and seeds that it meets first, and adopts their lists
 seed keep such a list, so that the list outlives the last worker on the seed's side of a partition.
 
 A node without a majority keeps asking, because it may miss nodes that have long been replaced. If a worker
-with a majority does not miss them, that worker runs the jobs anyway, and further waiting prevents nothing.
+with a majority and the same live nodes does not miss them, they count as exited: that worker runs the jobs
+anyway, so further waiting would prevent nothing.
 """
 
 from __future__ import annotations
@@ -69,7 +70,7 @@ class Inquiries:
         self._open: dict[NodeId, _Question] = {}
         self._asked: set[NodeId] = set()
         self._is_answered = False
-        """Whether an informed worker has answered, or all that were asked."""
+        """Whether a worker with a majority has answered, or all that were asked."""
         self._new_until = inf
         self._recheck_at = -inf
         self._rechecks = 0
@@ -79,10 +80,9 @@ class Inquiries:
         """Whether the node has its peers' list, or has nobody to ask."""
         return self._is_answered or not self._open
 
-    @property
-    def has_questions(self) -> bool:
-        """Whether any answer is outstanding."""
-        return bool(self._open)
+    def is_new(self, now: float) -> bool:
+        """Return whether the node still adopts its peers' lists."""
+        return now < self._new_until
 
     def step(
         self, peers: Sequence[NodeId], seeds: Collection[NodeId], has_majority: bool, now: float
@@ -92,7 +92,7 @@ class Inquiries:
         peers = [one for one in peers if nodes[one].protocols >= QUORUM_PROTOCOL]  # until 0.11.0
         workers = [node_id for node_id in peers if node_id in self._workers.ids]
         wanted = sorted(set(peers).intersection(seeds))[:MAX_SEEDS]
-        if now < self._new_until:
+        if self.is_new(now):
             wanted += workers[:MAX_WATCHES]
         for node_id in wanted:
             if node_id not in self._asked:
@@ -132,14 +132,16 @@ class Inquiries:
         listed = [entry.node_id for entry in answer.absentees]
         is_last = not (answer.has_more and listed)
         self._exits.add((node_id for node_id in answer.exited if node_id != self._state.me), now)
-        if now < self._new_until:
+        if self.is_new(now):
             for entry in answer.absentees:
                 self._electorate.adopt(AbsentNode.decode(entry, now), now)
-        elif self._workers.tags <= unpack_tags(answer.vouches_for):
-            covered = [one for one in self._electorate.absent if one > answer.after]
-            self._electorate.retire_unless(
-                listed, (one for one in covered if is_last or one <= listed[-1]), now
+        if answer.live == self._state.live.digest and self._workers.tags <= unpack_tags(answer.vouches_for):
+            on_page = (
+                one
+                for one in self._electorate.absent
+                if answer.after < one and (is_last or one <= listed[-1])
             )
+            self._exits.add((node_id for node_id in on_page if node_id not in listed), now)
 
         if is_last:
             del self._open[peer.node_id]

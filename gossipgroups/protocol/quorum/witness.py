@@ -264,10 +264,11 @@ class Witness:
         electorate, report, tags = self._electorate, self.report, self._workers.tags | {ANY_JOB}
         suspects = [electorate.describe(node_id, now, now + self._memory) for node_id in electorate.silent()]
         is_running = report.has_jobs and report.has_lease and report.tally.has_majority
-        can_vouch = is_running and self.standing.is_informed and not self._inquiries.has_questions
+        can_vouch = is_running and not self._inquiries.is_new(now)
         answer = empty_answer(after, self._config)._replace(
             exited=self.exits.latest(MAX_EXITED),
             vouches_for=pack_tags(tags) if can_vouch and len(tags) <= MAX_TAGS else b"",
+            live=self._state.live.digest,
             has_jobs=int(report.has_jobs),
             is_waiting=int(report.is_waiting),
             voters=report.tally.voters,

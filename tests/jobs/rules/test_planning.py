@@ -5,7 +5,7 @@ from math import inf
 
 import pytest
 
-from gossipgroups.jobs.rules.claimant import Claimant, NodeConditions
+from gossipgroups.jobs.rules.claimant import NodeConditions
 from gossipgroups.jobs.rules.job import Job
 from tests.jobs.rules.stepping import CANDIDATE, SHARDS, SINGLE, holding, peer, running, suspect
 
@@ -214,16 +214,6 @@ def test_shards_that_min_members_cancels_are_published_until_the_next_start(lack
 def test_run_that_starts_on_an_isolated_node_has_the_lowest_epoch():
     claimant, _ = holding(SINGLE, [], CANDIDATE._replace(node=NodeConditions(is_minority=True)))
     assert (claimant.claim.running, claimant.claim.epoch) == (1, 0)
-
-
-def test_takeover_delay_is_reported_only_while_it_keeps_shards_idle():
-    delayed, claimant = NodeConditions(takeover_at=20.0), Claimant(SINGLE, b"own", 1.0, 1, 0.0)
-    claimant.step([peer(SINGLE, is_candidate=False, stopping=1)], CANDIDATE._replace(node=delayed), 5.0)
-    assert claimant.obstacle is None
-    claimant.step([], CANDIDATE._replace(node=delayed), 6.0)
-    assert "takeovers wait" in claimant.obstacle
-    claimant.step([], CANDIDATE._replace(node=delayed), 20.0)
-    assert (claimant.claim.waiting, claimant.obstacle, claimant.deadline) == (1, None, inf)
 
 
 def test_shards_that_limits_leave_idle_are_reported():

@@ -177,7 +177,9 @@ def test_nacked_probe_accuses_only_if_its_purpose_says_so(purpose: Purpose) -> N
     probe.nacked.add(an_id(2))
     for now in (TIMEOUT, PERIOD):
         rig.detector.tick(now)
-    assert (rig.status() is Status.SUSPECT) is (purpose not in (Purpose.MOVE, Purpose.LAST_CALL))
+    assert (rig.status() is Status.SUSPECT) is (
+        purpose not in (Purpose.MOVE, Purpose.LAST_CALL, Purpose.VOTE)
+    )
 
 
 def test_failed_probe_without_relays_raises_awareness_by_one() -> None:
