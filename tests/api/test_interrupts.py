@@ -175,6 +175,7 @@ def test_sigint_at_any_line_of_open_coordinator(isolation, check_cleanup):
     modules = (
         "coordinator",
         "api/callbacks",
+        "api/node_task",
         "reactor/thread",
         "runtime/runner",
         "reactor/futures",
