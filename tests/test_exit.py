@@ -256,10 +256,86 @@ def test_member_leaves_although_python_waits_for_a_hung_pool(peer):
     process = peer.start("""
         from concurrent.futures import ThreadPoolExecutor
         coordinator = member(options="&drain_timeout=0.2")
-        start(lambda stop: ThreadPoolExecutor().submit(hung_job, stop).result(), coordinator)
+        start(lambda stop: ThreadPoolExecutor().submit(hung_job, stop).result(), coordinator, "job")
     """)
     assert peer.reason() == "left"
+    assert not offer_successor(peer).done()
     assert process.poll() is None
+
+
+def offer_successor(peer):
+    """Offer the programs' job, and return the call once a job that nobody claims has had time to run."""
+    call = gg.start_in_one(peer.coordinator, "g", lambda stop: None, key="job")
+    gg.start_in_one(peer.coordinator, "g", lambda stop: None, key="witness").get(LIMIT)
+    return call
+
+
+def status_of(peer, name="a"):
+    return next(node.status.name for node in peer.coordinator.nodes() if node.name == name)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "end",
+    [
+        "pass",
+        "os._exit(0)",
+        "os.kill(os.getpid(), 9)",
+        pytest.param("os.fork() or time.sleep(3600)", marks=needs_fork),
+    ],
+)
+def test_run_that_outlasts_the_stop_is_released_by_the_exit(peer, end):
+    process = peer.start(f"""
+        coordinator = member(options="&drain_timeout=0.05")
+        start(hung_job, coordinator, key="job")
+        coordinator.stop()
+        say("stopped")
+        input()
+        {end}
+    """)
+    assert {process.stdout.readline(), process.stdout.readline()} == {"cleaning up\n", "stopped\n"}
+    assert peer.reason() == "left"
+    successor = offer_successor(peer)
+    assert not successor.done()
+    print(file=process.stdin, flush=True)
+    successor.get(LIMIT)
+    process.wait(LIMIT)
+
+
+@pytest.mark.long
+def test_exit_does_not_release_a_run_that_still_executes(peer):
+    process = peer.start("""
+        class AfterTheLastHook:
+            def __call__(self):
+                pass
+
+            def __del__(self):
+                say("finished")
+                input()
+
+        start(hung_job, member(options="&drain_timeout=0.05"), key="job")
+        atexit.register(lambda: atexit.register(AfterTheLastHook()))
+    """)
+    assert [process.stdout.readline(), process.stdout.readline()] == ["cleaning up\n", "finished\n"]
+    assert peer.reason() == "left"
+    successor = offer_successor(peer)
+    assert not successor.done()
+    print(file=process.stdin, flush=True)
+    successor.get(LIMIT)
+
+
+@pytest.mark.long
+def test_exit_just_after_a_late_run_is_no_crash(peer):
+    program = """
+        coordinator, finish = member(options="&drain_timeout=0.05"), threading.Event()
+        call = start(lambda stop: (running.release(), finish.wait()), coordinator)
+        coordinator.stop()
+        finish.set()
+        while not call.done():
+            pass
+    """
+    peer.run(program, warning="is stopping before 1 job(s) have ended")
+    assert (peer.reason(), status_of(peer)) == ("left", "LEFT")
 
 
 @pytest.mark.long
@@ -439,7 +515,7 @@ def test_exit_does_not_wait_for_a_job_whose_loop_has_stopped(peer, end):
         {end}
     """)
     assert "is stopping before 1 job(s) have ended" in process.communicate(timeout=LIMIT)[1]
-    assert peer.reason() == "left"
+    assert (peer.reason(), status_of(peer)) == ("left", "LEFT")
 
 
 @pytest.mark.long
