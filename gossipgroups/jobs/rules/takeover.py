@@ -10,12 +10,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from gossipgroups.jobs.rules.job import Job
-from gossipgroups.jobs.rules.record import Claim, Participant, Shards, decode_claim, union
+from gossipgroups.jobs.rules.record import ALL_SHARDS, Claim, Participant, Shards, decode_claim, union
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.quorum.standing import ClaimRecords, Standing
-
-ALL_SHARDS: Shards = -1
-"""The bitmap in which every bit is set."""
 
 
 class Takeovers:
