@@ -84,6 +84,14 @@ CROSSED_BY = {
         ),
         "test_recent_calls": "call_counts.MAX_RECENT",
     },
+    "protocol/quorum/test_progress.py": {
+        "test_workers_are_watched_before_callers_and_old_exits_are_dropped": (
+            "exits.MAX_WATCHES exits.MAX_REMEMBERED"
+        ),
+    },
+    "protocol/quorum/test_new_processes.py": {
+        "test_seed_forgets_a_fleet_that_was_switched_off": "witness.SEED_MEMORY",
+    },
     "protocol/groups/test_limits.py": {
         "test_node_over_limit_keeps_own_register_locally": "limits.MAX_NODES",
         "test_old_tombstones_are_evicted_instead_of_members": "limits.MAX_GROUPS tombstones.MIN_EVICTION_AGE",
@@ -133,17 +141,17 @@ EXEMPT = {
         ids.MAX_NAME keys.MAX_KEYS registers.MAX_CAPABILITIES registers._MAX_MEASURED_BYTES codec.MAX_PAYLOAD
         wire.messages.MAX_SECTIONS wire.messages.MAX_ENTRIES wire.messages.MAX_MESSAGE routing.MAX_DETAIL
         anti_entropy._MAX_REGISTER_OVERHEAD dissemination._MAX_SKIPPED gossip.MAX_TREE_RUMOURS
-        server.MAX_COMMAND_BYTES socket.MAX_PATH_BYTES
+        server.MAX_COMMAND_BYTES socket.MAX_PATH_BYTES wire.messages.MAX_TAGS wire.messages.MAX_EXITED
     """,
     "It bounds a delay or a pace": """
         delayed_updates.MAX_DEFERRED_BATCHES gate.MAX_HOLD gate.MAX_HOLD_ROUND_TRIPS schedule.MAX_BATCH_DELAY
         schedule.MAX_EARLIER_BATCHES polls.MAX_RETRY_FACTOR seed_rounds.MAX_JOIN_BACKOFF node.MAX_LAG
         connections.MAX_BACKOFF connectivity.MAX_SILENCE_FRACTION order.MAX_RATE routing.MAX_RETRY_DELAY
-        routing.MAX_REPEAT_DELAY joining.MAX_REMINDER
+        routing.MAX_REPEAT_DELAY joining.MAX_REMINDER lease.MAX_SILENT_SHARE
     """,
     "It bounds the steps of one start, stop, round or query": """
         catch_up.MAX_CATCH_UP_ROUNDS download.MAX_SOURCES greetings.MAX_ASKED_SEEDS seed_wait.MAX_HOPS
-        roll_call.MAX_ATTEMPTS polls.MAX_LAGGARDS remote_reader.MAX_IDLE_REPLIES
+        roll_call.MAX_ATTEMPTS polls.MAX_LAGGARDS remote_reader.MAX_IDLE_REPLIES inquiries.MAX_SEEDS
     """,
 }
 """Constants that are named like a limit, by the reason why no test has to cross them."""

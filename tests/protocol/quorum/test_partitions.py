@@ -1,0 +1,145 @@
+"""With default settings, a network fault runs no job twice, and the larger side goes on."""
+
+from math import inf
+
+import pytest
+import trio
+
+from gossipgroups import Config
+from gossipgroups.protocol.quorum.lease import LEASE_PERIODS
+from sims.overlaps.fleet import UNITS, named, play
+
+CONFIG = Config()
+HOLD = LEASE_PERIODS * CONFIG.probe_period + CONFIG.drain_timeout
+DETECTION = 5
+long = pytest.mark.long
+
+
+def shortest_gap(fleet):
+    """Return the least time between the end of a run and the start of its successor on another host."""
+    runs = [run for run in fleet.runs if run.ended > 10]  # the shards settle before that
+    pairs = (
+        (a, b) for a in runs for b in runs if a.unit == b.unit and a.host != b.host and a.began < b.began
+    )
+    return min((b.began - a.ended for a, b in pairs), default=inf)
+
+
+@pytest.mark.parametrize("seconds", [3, 6])
+def test_short_outage_restarts_nothing(seconds):
+    async def scene(fleet):
+        await fleet.cut_off(fleet.workers()[:1], seconds)
+        await trio.sleep(15)
+        return fleet.figures()
+
+    assert play(scene, named("w", 3)) == (0, 0, 0, False)
+
+
+@pytest.mark.parametrize(
+    ("workers", "cut"), [(3, 1), pytest.param(5, 2, marks=long), pytest.param(12, 1, marks=long)]
+)
+def test_small_side_has_the_time_for_its_cleanup_before_the_others_take_over(workers, cut):
+    async def scene(fleet):
+        small = fleet.workers()[:cut]
+        fleet.network.partition(small)
+        await trio.sleep(HOLD + DETECTION)
+        assert len(fleet.running()) == len(UNITS)
+        assert set(fleet.running().values()).isdisjoint(small)
+        return shortest_gap(fleet)
+
+    assert CONFIG.drain_timeout <= play(scene, named("w", workers)) < HOLD
+
+
+@long
+@pytest.mark.parametrize("workers", [3, pytest.param(20, marks=pytest.mark.extended)])
+def test_host_that_is_cut_off_never_outvotes_its_peers_one_by_one(workers):
+    async def scene(fleet):
+        await fleet.cut_off(fleet.workers()[:1], 400)
+        return fleet.figures()
+
+    figures = play(scene, named("w", workers), config=CONFIG.but(forget_after=100))
+    assert (figures.twice, figures.is_stuck) == (0, False)
+
+
+@pytest.mark.parametrize("workers", [2, pytest.param(4, marks=long)])
+def test_both_sides_of_a_tie_keep_their_runs_and_start_nothing(workers):
+    async def scene(fleet):
+        await fleet.cut_off(fleet.workers()[: workers // 2], 70)
+        return fleet.figures()
+
+    assert play(scene, named("w", workers)) == (0, 0, 0, False)
+
+
+@long
+def test_side_of_a_tie_hands_over_its_own_shards_in_a_rollout():
+    async def scene(fleet):
+        fleet.start("w0-second", "w0")
+        await trio.sleep(5)
+        fleet.network.partition(["w1"])
+        await trio.sleep(10)
+        fleet.begin()
+        for name in ("w0-second", "w0"):
+            await fleet.stop(name)
+            fleet.start(name, "w0")
+            await trio.sleep(15)
+        return fleet.figures()
+
+    figures = play(scene, named("w", 2))
+    assert figures.starts
+    assert (figures.twice, figures.is_stuck) == (0, False)
+    assert figures.idle < 1
+
+
+@long
+@pytest.mark.parametrize("seed", range(3))
+def test_partition_that_regroups_within_a_minute_runs_nothing_twice(seed):
+    async def scene(fleet):
+        await fleet.cut_off(["w0", "w1"], 32)
+        await fleet.cut_off(["w1", "w2"], 35)
+        return fleet.figures()
+
+    figures = play(scene, named("w", 5), seed=seed)
+    assert (figures.twice, figures.is_stuck) == (0, False)
+
+
+def test_busy_peers_still_vote():
+    async def scene(fleet):
+        before = fleet.running()
+        async with trio.open_nursery() as nursery:
+            for host in ("w1", "w2"):
+                nursery.start_soon(lambda host=host: fleet.pause(host, 25, is_busy=True))
+        await trio.sleep(5)
+        assert fleet.running() == before
+        return fleet.figures().starts
+
+    assert play(scene, named("w", 3)) == 0
+
+
+def test_paused_machine_that_wakes_cut_off_cancels_its_runs_within_two_periods():
+    async def scene(fleet):
+        fleet.network.partition(["w0"])
+        await fleet.pause("w0", 15)
+        await trio.sleep(2.2)
+        return [run for run in fleet.runs if run.host == "w0" and run.ended == inf]
+
+    assert play(scene, named("w", 3)) == []
+
+
+@pytest.mark.parametrize("timeout", [0, 5, 40])
+def test_doubt_timeout_ends_the_wait_of_a_pair(timeout):
+    async def scene(fleet):
+        fleet.power_off(fleet.workers()[0])
+        await trio.sleep(timeout + 10)
+        return fleet.figures()
+
+    figures = play(scene, named("w", 2), config=CONFIG.but(doubt_timeout=timeout))
+    assert not figures.is_stuck
+    assert timeout < figures.idle < timeout + 7
+
+
+@long
+def test_doubt_timeout_does_not_apply_to_a_host_that_is_alone_among_three():
+    async def scene(fleet):
+        await fleet.cut_off(fleet.workers()[:1], 90)
+        return fleet.figures().twice
+
+    assert play(scene, named("w", 3), config=CONFIG.but(doubt_timeout=30)) == 0

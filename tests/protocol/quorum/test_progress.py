@@ -1,0 +1,145 @@
+"""Everyday events neither stop jobs nor delay them."""
+
+import pytest
+import trio
+
+from gossipgroups import Config
+from gossipgroups.protocol.quorum import exits
+from gossipgroups.protocol.quorum.lease import Lease
+from gossipgroups.testing import Line
+from sims.overlaps.fleet import named, play
+from tests.support.ordinary_work import record_calls
+
+long = pytest.mark.long
+DETECTION = 8
+"""Seconds until a sole survivor has declared silent peers dead."""
+
+
+def delete_pods(fleet, hosts):
+    """Their connections close, and then their addresses vanish, so that no port is reported closed."""
+    fleet.kill(*hosts)
+    fleet.network.partition(hosts)
+
+
+@pytest.mark.parametrize(("pods", "deleted"), [(2, 1), pytest.param(10, 8, marks=long)])
+def test_deleted_pods_hand_over_without_a_majority(pods, deleted):
+    async def scene(fleet):
+        delete_pods(fleet, fleet.workers()[:deleted])
+        await trio.sleep(20)
+        return fleet.figures()
+
+    figures = play(scene, named("w", pods))
+    assert figures.idle < DETECTION
+    assert not figures.is_stuck
+
+
+@long
+def test_fleet_that_was_deleted_beside_its_seed_does_not_delay_the_next():
+    async def scene(fleet):
+        delete_pods(fleet, named("w", 8))
+        await trio.sleep(30)
+        fleet.begin()
+        fleet.start("new0")
+        await trio.sleep(10)
+        return fleet.figures().idle
+
+    assert play(scene, ["s0", *named("w", 8)], ["s0"]) < 4, "a lone seed delays any start by 3 s"
+
+
+@long
+@pytest.mark.parametrize("delay", [0.0, 0.3, 0.8])
+def test_pod_that_joins_just_after_a_deletion_learns_of_the_exit(delay):
+    async def scene(fleet):
+        delete_pods(fleet, ["w1", "w2"])
+        await trio.sleep(delay)
+        fleet.start("new0")
+        await trio.sleep(25)
+        return fleet.figures().idle
+
+    assert play(scene, named("w", 3), ["w0"]) < DETECTION
+
+
+def test_kill_without_tcp_hands_over_at_once():
+    async def scene(fleet):
+        fleet.kill(fleet.workers()[0])
+        await trio.sleep(10)
+        return fleet.figures().idle
+
+    assert play(scene, named("w", 2), config=Config().but(connections=0)) < 2
+
+
+def test_restart_at_the_same_address_ends_the_wait():
+    async def scene(fleet):
+        fleet.power_off("w1")
+        await trio.sleep(10)
+        fleet.start("w1")
+        await trio.sleep(10)
+        return fleet.figures()
+
+    figures = play(scene, named("w", 2))
+    assert figures.idle < 15
+    assert not figures.is_stuck
+
+
+@pytest.mark.parametrize("workers", [1, pytest.param(3, marks=long)])
+def test_hosts_without_jobs_do_not_matter_while_all_workers_answer(workers):
+    async def scene(fleet):
+        fleet.power_off(*named("laptop", 4))
+        await trio.sleep(30)
+        return fleet.figures()
+
+    assert play(scene, [*named("w", workers), *named("laptop", 4)], ["w0"]) == (0, 0, 0, False)
+
+
+@long
+def test_machines_that_are_lost_minutes_apart_are_no_majority():
+    async def scene(fleet):
+        for host in ("w4", "w3", "w2"):
+            fleet.power_off(host)
+            await trio.sleep(70)
+        return fleet.figures().is_stuck
+
+    assert not play(scene, named("w", 5))
+
+
+@long
+@pytest.mark.parametrize("loss", [0.05, 0.2])
+def test_packet_loss_does_not_end_a_lease(monkeypatch, loss):
+    lapses = record_calls(monkeypatch, Lease, "is_due", when=lambda lease, now: not lease.is_valid(now))
+
+    async def scene(fleet):
+        fleet.network.line = Line(loss=loss)
+        await trio.sleep(120)
+        return fleet.figures().twice
+
+    assert play(scene, named("w", 5)) == 0
+    assert not lapses
+
+
+@pytest.mark.parametrize("workers", [3, *(pytest.param(count, marks=long) for count in (8, 20))])
+def test_idle_cluster_sends_no_pings_for_its_leases(monkeypatch, workers):
+    pings = record_calls(monkeypatch, Lease, "_ping_voters", when=lambda *arguments: True)
+
+    async def scene(fleet):
+        assert pings, "for the first lease"
+        pings.clear()
+        await trio.sleep(30)
+
+    play(scene, named("w", workers))
+    assert not pings
+
+
+@long
+def test_workers_are_watched_before_callers_and_old_exits_are_dropped(monkeypatch):
+    monkeypatch.setattr(exits, "MAX_WATCHES", 2)
+    monkeypatch.setattr(exits, "MAX_REMEMBERED", 2)
+
+    async def scene(fleet):
+        for caller in named("caller", 3):
+            fleet.kill(caller)
+            await trio.sleep(2)
+        delete_pods(fleet, ["w1", "w2"])
+        await trio.sleep(25)
+        return fleet.figures().idle
+
+    assert play(scene, [*named("w", 3), *named("caller", 6)]) < DETECTION
