@@ -18,6 +18,9 @@ from sims.jobs.fleet.cases import (
     Wait,
 )
 from sims.jobs.fleet.cluster import Fleet
+from sims.jobs.network import measures as network_measures
+from sims.jobs.network.cases import Cut, End, Loss, NetworkCase, Split, Start
+from sims.jobs.network.cluster import NetworkCluster
 from sims.jobs.plain import measures as plain_measures
 from sims.jobs.plain.cases import Case, Fault, Work
 from sims.jobs.plain.cluster import Cluster
@@ -29,6 +32,7 @@ from sims.jobs.share.cluster import ShareCluster
 __all__ = ["Case", "Fault", "Majority", "Work", "breaks", "check", "play"]
 __all__ += ["Distribute", "FleetCase", "Leave", "Outage", "Replace", "Restart", "Return", "Verify", "Wait"]
 __all__ += ["Drain", "Past", "Reweigh", "ShareCase", "Unstick"]
+__all__ += ["Cut", "End", "Loss", "NetworkCase", "Split", "Start"]
 
 
 def play(case: Case) -> tuple[Cluster, dict[str, Reading]]:
@@ -36,6 +40,8 @@ def play(case: Case) -> tuple[Cluster, dict[str, Reading]]:
     cluster: Cluster
     if isinstance(case, FleetCase):
         readings = fleet_measures.measure(cluster := Fleet(case).play())
+    elif isinstance(case, NetworkCase):
+        readings = network_measures.measure(cluster := NetworkCluster(case).play())
     elif isinstance(case, ShareCase):
         readings = share_measures.measure(cluster := ShareCluster(case).play())
     else:

@@ -19,7 +19,7 @@ from sims.jobs.search import Finding, try_seed
 from sims.processes.progress import open_progress
 from sims.scripts.command import on_interrupt, resume_advice
 
-CPU_SECONDS = {"plain": 1.0, "share": 1.5, "fleet": 4.0, "requests": 2.0}
+CPU_SECONDS = {"plain": 1.0, "share": 1.5, "fleet": 4.0, "requests": 2.0, "network": 1.5}
 """The rough cost of one schedule. A majority lease doubles it."""
 DEFAULT_CPU_SECONDS = 100
 
@@ -29,13 +29,14 @@ DEFAULT_CPU_SECONDS = 100
 @click.argument("count", type=click.IntRange(1), required=False)
 @click.option("--fleet", is_flag=True, help="Replace machines and seeds, and look for ghosts and splits too.")
 @click.option("--share", is_flag=True, help="Add drains, slow loads and changing weights.")
+@click.option("--network", is_flag=True, help="Split the network, cut links, and lose or start machines.")
 @click.option("--requests", is_flag=True, help="Check the guarantees of ask_owner instead.")
 @click.option("--majority", is_flag=True, help="Give the jobs a majority lease.")
 @options
 def main(first_seed: int, count: int | None, majority: bool, where: Where, **modes: bool) -> None:
     """Run the search."""
     mode, *others = [name for name, is_chosen in modes.items() if is_chosen] or ["plain"]
-    if others or (majority and mode == "requests"):
+    if others or (majority and mode in ("requests", "network")):
         raise click.UsageError(f"--{mode} and --{[*others, 'majority'][0]} exclude each other; omit one")
     cost = CPU_SECONDS[mode] * (1 + majority)
     seeds = range(first_seed, first_seed + (count or int(DEFAULT_CPU_SECONDS / cost)))
@@ -46,7 +47,7 @@ def main(first_seed: int, count: int | None, majority: bool, where: Where, **mod
     findings: list[Finding] = []
 
     def advise() -> str:
-        _summarise(findings)  # the resumed search reports only the other seeds
+        _summarise(findings, mode)  # the resumed search reports only the other seeds
         rest = seeds[len(findings) :]
         return resume_advice("sims.jobs", first_seed=rest.start, count=len(rest), **modes)
 
@@ -61,17 +62,17 @@ def main(first_seed: int, count: int | None, majority: bool, where: Where, **mod
                 print(heading, *violations, finding.schedule, sep="\n  ", flush=True)
             findings.append(finding)
             progress.step()
-    sys.exit(1 if _summarise(findings) else 0)
+    sys.exit(1 if _summarise(findings, mode) else 0)
 
 
-def _summarise(findings: list[Finding]) -> int:
+def _summarise(findings: list[Finding], mode: str) -> int:
     """Print the worst reading of each measure and the totals, and return the number of failed schedules."""
     readings = sorted(((r, one) for one in findings for r in one.readings), key=lambda pair: pair[0].ratio)
     for measure, (reading, finding) in sorted({pair[0].measure: pair for pair in readings}.items()):
         worst = f"{reading.ratio:.0%} of its bound at worst, in seed {finding.seed} ({finding.scenario})"
         print(f"{measure:16}{worst if reading.value else 'always 0'}")
     if tally := sum((finding.tally for finding in findings), Counter[str]()):
-        print(f"requests: {dict(tally)}")
+        print(f"{'requests' if mode == 'requests' else 'schedules with excepted overlaps'}: {dict(tally)}")
     broken = Counter(reading.measure for reading, _ in readings if reading.ratio > 1)
     failed = {finding.seed for reading, finding in readings if reading.ratio > 1}
     mean = sum(finding.cpu_seconds for finding in findings) / (len(findings) or 1)

@@ -12,6 +12,9 @@ from dataclasses import dataclass, field
 
 from sims.jobs import play
 from sims.jobs.fleet import cases as fleet
+from sims.jobs.network import cases as network
+from sims.jobs.network.cluster import NetworkCluster
+from sims.jobs.network.measures import count_excuses
 from sims.jobs.plain import cases as plain
 from sims.jobs.readings import Reading
 from sims.jobs.requests import schedules
@@ -24,7 +27,7 @@ MAX_SECONDS = 300
 
 @dataclass
 class Finding:
-    """The outcome of one seed. `tally` counts the requests by their outcomes."""
+    """The outcome of one seed. `tally` counts the requests by outcome, or the exceptions that applied."""
 
     seed: int
     scenario: str = ""
@@ -43,10 +46,13 @@ def try_seed(seed: int, mode: str, *, has_majority: bool) -> Finding:
         if mode == "requests":
             _play_requests(finding)
         else:
-            cases = {"plain": plain, "fleet": fleet, "share": share}[mode]
+            cases = {"plain": plain, "fleet": fleet, "share": share, "network": network}[mode]
             case = cases.draw(seed, has_majority=has_majority)
             finding.scenario, finding.schedule = cases.scenario_of(seed), f"check({case})"
-            finding.readings = [one._replace(detail=str(one.detail)) for one in play(case)[1].values()]
+            cluster, readings = play(case)
+            finding.readings = [one._replace(detail=str(one.detail)) for one in readings.values()]
+            if isinstance(cluster, NetworkCluster):
+                finding.tally = count_excuses(cluster)
     except Exception:  # one crash must not end a long search
         finding.readings = [Reading("errors", 1, 0, traceback.format_exc())]
     finally:

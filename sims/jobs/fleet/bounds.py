@@ -8,14 +8,12 @@ from __future__ import annotations
 from math import ceil
 
 from sims.jobs.fleet.cases import FleetCase, Leave
-from sims.jobs.plain.bounds import MAX_HOLD, handover, promise, reunion
+from sims.jobs.plain.bounds import MAX_HOLD, handover, held, promise, reunion
 from sims.jobs.plain.cases import Work
 
 REFRESH = 30.0
 """The interval between lookups of the seed names while a seed is alive."""
 GHOST_DEADLINES = 4
-TAKEOVER_PERIODS = 20
-"""Probe periods for which a member waits after it has lost most of its group to silence."""
 
 
 def ghost(case: FleetCase) -> float:
@@ -45,6 +43,11 @@ def detection(case: FleetCase, lost: int) -> float:
     return suspicion(case) + config.probe_period * config.suspicion_multiplier * factor
 
 
+def doubt(case: FleetCase) -> float:
+    """How long a lost machine's shards wait after its death: for a majority, and then for its claims."""
+    return 0.0 if case.work.majority else (case.config.doubt_timeout or 0.0) + held(case, case.work)
+
+
 def split(case: FleetCase, notice: float) -> float:
     """How long nodes may stay apart once a seed name resolves to a running node.
 
@@ -55,19 +58,19 @@ def split(case: FleetCase, notice: float) -> float:
 
 def idle(case: FleetCase, changes: int, lost: int) -> float:
     """How long a shard may have no run: one handover, and a wasted one for each change of the workers."""
-    waiting = lost * detection(case, lost) + (lost > 1) * TAKEOVER_PERIODS * case.config.probe_period
+    waiting = lost * (detection(case, lost) + doubt(case))
     return handover(case) + case.cleanup + changes * (handover(case) + promise(case.work)) + waiting
 
 
 def balance(case: FleetCase, work: Work) -> float:
     """How long the workers may take to divide the job, once they are one cluster.
 
-    A machine that returns serves its probation. Without a majority lease, it meanwhile also delays its
-    takeovers if it finds most of its peers lost. That delay is the longer of the two with `wan`.
+    A machine that returns serves its probation. Meanwhile, the workers wait for the machines that have
+    vanished, and one that has been absent waits for the peers whose exits it has missed.
     """
-    has_absence = any(isinstance(step, Leave) for step in case.steps)
-    delay = TAKEOVER_PERIODS * case.config.probe_period if has_absence and not work.majority else 0.0
-    return reunion(case) + max(MAX_HOLD, delay) + idle(case, 1, 0)
+    has_loss = case.has_vanishing or any(isinstance(step, Leave) for step in case.steps)
+    waiting = detection(case, 2) + doubt(case) if has_loss and not work.majority else 0.0
+    return reunion(case) + max(MAX_HOLD, waiting) + idle(case, 1, 0)
 
 
 def starts(case: FleetCase, rounds: int) -> int:

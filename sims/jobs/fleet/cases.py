@@ -17,6 +17,8 @@ SEEDS = "st"
 """The slots of dedicated seeds. The workers' slots are `Case.hosts`."""
 JOIN_TIMEOUT = 45.0
 """Longer than any DNS lag, as the manual advises."""
+DOUBT_PERIODS = 25
+"""`doubt_timeout` in probe periods. It outlasts a lost owner's lease and cleanup."""
 ENDS = ("stop", "crash", "vanish")
 ABSENCES = {
     "sleep": "the machine is frozen, and its clock runs on",
@@ -124,7 +126,13 @@ class FleetCase(Case):
 
     @property
     def config(self) -> Config:
-        return PRESETS[self.preset]().but(forget_after=self.forget_after)
+        """Old machines that vanish in a rollout are as many as the new ones, so the wait needs a limit."""
+        config = PRESETS[self.preset]().but(forget_after=self.forget_after)
+        return config.but(doubt_timeout=DOUBT_PERIODS * config.probe_period) if self.has_vanishing else config
+
+    @property
+    def has_vanishing(self) -> bool:
+        return any(isinstance(step, Replace | Outage) and step.end == "vanish" for step in self.steps)
 
     @property
     def work(self) -> Work:

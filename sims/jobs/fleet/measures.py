@@ -196,10 +196,9 @@ def _may_overlap(fleet: Fleet, old: JobRun, new: JobRun) -> bool:
     have_met = old.member.name in new.alive and new.member.name in old.alive
     if new.started < fleet.began and case.layout == "dedicated" and case.dns_lag:
         return not have_met  # in the first start, a cache may still hold that the other seed does not exist
-    is_excused = not case.keeps_a_seed or any(
-        _has_been_absent(pod, new.started) for pod in fleet.pods.values()
-    )
-    return is_excused and not have_met
+    # Without a seed, a new machine may start while it is cut off from every worker.
+    was_frozen = any(start <= new.started for run in (old, new) for start, _ in _frozen(run.member))
+    return (was_frozen or not case.keeps_a_seed) and not have_met
 
 
 def _outages(fleet: Fleet) -> list[Interval]:
@@ -232,7 +231,7 @@ def _idle(fleet: Fleet, shard: int, runs: Sequence[JobRun]) -> Iterator[Reading]
     losses = [pod.stopping for pod in pods if pod.end == "vanish"] + [start for start, _ in _away(*pods)]
     for start, end in without(fleet.began, fleet.ended, covered + _outages(fleet)):
         changed = sum(start - handover(case) - promise(case.work) <= time < end for time in changes)
-        lost = sum(start - bounds.detection(case, 2) <= time < end for time in losses)
+        lost = sum(start - bounds.detection(case, 2) - bounds.doubt(case) <= time < end for time in losses)
         bound = bounds.idle(case, changed, lost)
         yield Reading("idle", end - start, bound, f"shard {shard} from {start:.2f}")
 

@@ -14,6 +14,10 @@ STABLE_TIME = 1.0
 MAX_HOLD = 64.0
 MAX_PENALTY = 256.0
 MAX_RETRY = 60.0
+LEASE_PERIODS = 12
+"""Probe periods for which a member keeps its runs without half of the hosts."""
+GRACE_PERIODS = 2
+"""Probe periods in which a member must find its peers after a pause."""
 BACKOFF_STEPS = 5
 """Probation lasts 0, 1, 4, 16 and then 64 s, and a penalty 1, 4, 16, 64 and then 256 s."""
 RETRY_STEPS = 7
@@ -46,6 +50,15 @@ def promise(work: Work) -> float:
     return 1.01 * (majority.lease + majority.cleanup) + 2 * majority.lease / 6 if majority else 0.0
 
 
+def held(case: Case, work: Work) -> float:
+    """How long a lost owner's claims outlast its death: its lease, and then its cleanup.
+
+    The time starts again when the others regain a majority. A majority lease has its `promise` instead.
+    """
+    config = case.config
+    return 0.0 if work.majority else LEASE_PERIODS * config.probe_period + config.drain_timeout
+
+
 def unnoticed(case: Case, kind: str) -> float:
     """How long a member with this fault may keep its shards."""
     if kind == "block":
@@ -56,7 +69,7 @@ def unnoticed(case: Case, kind: str) -> float:
 def idle(case: Case, work: Work) -> float:
     """How long a healthy shard may have no run: one handover, and a wasted one for each faulty member."""
     wasted = faulty(case) * (handover(case) + promise(work))
-    return handover(case) + wasted + faulty(case, SILENT) * detection(case)
+    return handover(case) + wasted + faulty(case, SILENT) * (detection(case) + held(case, work))
 
 
 def reunion(case: Case) -> float:

@@ -51,7 +51,7 @@ class Replayable:
 
 @dataclass(frozen=True, repr=False)
 class Work(Replayable):
-    """A job that every member calls for, with `retry=True`. Without `shards`, it is a single job."""
+    """A job that every member calls for. Without `shards`, it is a single job."""
 
     key: str = ""
     shards: int | None = None

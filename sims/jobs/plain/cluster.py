@@ -257,10 +257,10 @@ class Cluster:
                 majority = gg.Majority(len(case.hosts))
         options: dict[str, Any] = {"key": work.key, "majority": majority, "min_members": work.min_members}
         if shards is None:
-            await gg.run_in_one(member.coordinator, GROUP, job, retry=True, **options)
+            await gg.run_in_one(member.coordinator, GROUP, job, **options)
         else:
             options |= {"weight": case.weight(member.host), "limit": (case.limits or {}).get(member.host)}
-            await gg.run_shards(member.coordinator, GROUP, shards, job, retry=True, share=share, **options)
+            await gg.run_shards(member.coordinator, GROUP, shards, job, share=share, **options)
 
     async def _job(self, member: Member, work: Work, shard: int = 0) -> None:
         if member.has_crashed:  # a simulated crash lets a task run until it first waits

@@ -9,10 +9,11 @@ from math import inf
 from sims.harness.runs import overlapping
 from sims.jobs.plain import bounds
 from sims.jobs.plain.cases import SILENT, Case, Work
-from sims.jobs.plain.cluster import Cluster, JobRun
+from sims.jobs.plain.cluster import Cluster, Episode, JobRun
 from sims.jobs.readings import Interval, Reading, longest, without
 
 FROZEN = {"pause", "busy", "block"}
+EXITS = {"stop", "crash", "absent"}
 
 
 def measure(cluster: Cluster) -> Iterator[Reading]:
@@ -75,11 +76,20 @@ def _is_poisoned(case: Case, work: Work, shard: int) -> bool:
 def outages(cluster: Cluster, work: Work) -> list[Interval]:
     """Return the intervals in which too few members were healthy to run every shard."""
     times = sorted({time for one in cluster.episodes for time in (one.began, one.ended)})
-    return [
-        (start, end)
-        for start, end in pairwise(times)
-        if not cluster.can_run(work, {one.host for one in cluster.episodes if one.began <= start < one.ended})
-    ]
+    intervals = []
+    for start, end in pairwise(times):
+        active = [one for one in cluster.episodes if one.began <= start < one.ended]
+        lacks_votes = not work.majority and _lacks_majority(cluster.case, active)
+        if lacks_votes or not cluster.can_run(work, {one.host for one in active}):
+            intervals.append((start, end))
+    return intervals
+
+
+def _lacks_majority(case: Case, active: Sequence[Episode]) -> bool:
+    """Return whether at least half of the hosts that have not exited are silent."""
+    silent = {one.host for one in active if one.kind in SILENT}
+    exited = {one.host for one in active if one.kind in EXITS}
+    return len(silent) >= max(1, len(set(case.hosts) - silent - exited))
 
 
 def _limited_leads(cluster: Cluster, work: Work) -> list[Interval]:
@@ -163,7 +173,27 @@ def _may_overlap(cluster: Cluster, old: JobRun, new: JobRun) -> bool:
         return True
     missed_old = old.member.name not in new.alive
     missed_new = new.member.born <= old.started and new.member.name not in old.alive
-    return bool(case.kinds & SILENT) and (missed_old or missed_new)
+    is_excepted = _was_frozen(cluster, old, new) or _ended_tie(cluster, old, new)
+    return is_excepted and (missed_old or missed_new)
+
+
+def _was_frozen(cluster: Cluster, old: JobRun, new: JobRun) -> bool:
+    """Return whether an owner could not act when its lease ended, `drain_timeout` before the newer run."""
+    config = cluster.case.config
+    since = new.started - config.drain_timeout - bounds.GRACE_PERIODS * config.probe_period
+    episodes = (one for run in (old, new) for one in cluster.episodes_of(run.host, FROZEN))
+    return any(one.began <= new.started and since <= one.ended for one in episodes)
+
+
+def _ended_tie(cluster: Cluster, old: JobRun, new: JobRun) -> bool:
+    """Return whether a new host gave one side of an even split a majority, while the other kept its runs."""
+    splits = [one for one in cluster.episodes if one.is_even_split and one.began <= new.started]
+    arrivals = [one.ended for one in cluster.episodes if one.kind in EXITS]
+    return any(
+        old.started < split.ended and split.began <= time <= split.ended
+        for split in splits
+        for time in arrivals
+    )
 
 
 def _is_disputed(cluster: Cluster, run: JobRun) -> bool:

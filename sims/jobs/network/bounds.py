@@ -1,0 +1,51 @@
+"""What default jobs promise under network faults, in the terms of `plain.bounds`. Times are in seconds."""
+
+from __future__ import annotations
+
+from sims.jobs.network.cases import End, NetworkCase, Start
+from sims.jobs.plain.bounds import handover, held, reunion
+from sims.jobs.plain.cases import Work
+
+RETIRE_PERIODS = 60
+"""Probe periods with a majority after which an absent host loses its vote."""
+
+
+def detection(case: NetworkCase, lost: int) -> float:
+    """How long healthy nodes take to declare processes dead. Several may leave too few to confirm that.
+
+    A round of probes takes one period for each peer, and a probe of a lost peer up to three.
+    """
+    config = case.config
+    factor = config.suspicion_max_factor if lost > 1 else 1
+    return config.probe_period * (3 * lost + config.suspicion_multiplier * factor)
+
+
+def idle(case: NetworkCase, work: Work) -> float:
+    """How long a shard may have no run during the steps of a case with a `promise`.
+
+    Each process that starts, ends or is lost can waste a handover. Only a loss adds any wait, and in a tie
+    not even that, because each side keeps its shards.
+    """
+    if case.promise == "exits":
+        return handover(case) * (1 + sum(len(step.slots) for step in case.steps if isinstance(step, End)))
+    if case.promise == "tie":  # the changes are far apart, but a restart is two
+        return handover(case) * 3 + (reunion(case) if _restarts_seed(case) else 0.0)
+    lost = sum(slot.lower() in case.lost for slot in case.hosts)
+    return detection(case, lost) + held(case, work) + handover(case) * (1 + lost)
+
+
+def _restarts_seed(case: NetworkCase) -> bool:
+    return any(isinstance(step, Start) and step.slot in case.seeds for step in case.steps)
+
+
+def recovery(case: NetworkCase, work: Work) -> float:
+    """How long a connected majority may take to run every shard, whatever has happened before.
+
+    Its nodes meet, probe every process at their worst health score, outwait the longest suspicion, and then
+    the claims. A shard that is being cancelled just then needs its cleanup and another handover.
+    """
+    config = case.config
+    processes = len(case.hosts) + sum(isinstance(step, Start) for step in case.steps)
+    probing = processes * config.probe_period * (1 + config.awareness_limit)
+    suspicion = config.probe_period * config.suspicion_multiplier * config.suspicion_max_factor
+    return reunion(case) + probing + suspicion + held(case, work) + case.cleanup + 2 * handover(case)

@@ -1,0 +1,104 @@
+"""The search with `--network` passes, needs each of its exceptions, and finds bugs in the quorum rules."""
+
+from dataclasses import replace
+
+import pytest
+
+from gossipgroups.jobs.rules.takeover import Takeovers
+from gossipgroups.protocol.quorum.electorate import Electorate
+from gossipgroups.protocol.quorum.lease import Lease
+from gossipgroups.protocol.quorum.witness import Witness
+from sims.jobs import End, NetworkCase, Split, Start, Wait, Work, breaks, check
+from sims.jobs.network.cases import SCENARIOS, draw
+from sims.jobs.network.measures import count_excuses
+from tests.jobs.rules.mutation import mutate
+
+pytestmark = [pytest.mark.long, pytest.mark.usefixtures("untraced")]
+
+TRIO = NetworkCase("abc", (Work(shards=6),), seeds="abc", cleanup=9.95)
+PAIR = replace(TRIO, hosts="ab", seeds="ab", cleanup=0)
+FIVE = replace(TRIO, hosts="abcde", cleanup=0)
+CASES = {
+    "cut off": replace(TRIO, steps=(Split(("c",)), Wait(45)), promise="lost"),
+    "restart on the small side": replace(
+        FIVE, steps=(Split(("ae",)), Wait(30), End("e"), Start("e"), Wait(10))
+    ),
+    "crashes": replace(TRIO, cleanup=0, steps=(End("ab", "crash"), Wait(30)), promise="exits"),
+    "rollout in a tie": replace(
+        PAIR, steps=(Split(("a",)), Wait(30), Start("A"), Wait(15), End("a"), Wait(30)), promise="tie"
+    ),
+    "lost machine that returns": replace(PAIR, steps=(End("b", "vanish"), Wait(30))),
+    "majority at last": replace(TRIO, cleanup=0, steps=(Split(("a", "b")), Wait(30)), last_sides=("c",)),
+}
+BUGS = {
+    "the lease never ends": ("cut off", "overlap", Lease.is_valid, "now < self._ends_at", "True"),
+    "the hold omits the cleanup": ("cut off", "overlap", Electorate.__init__, " + config.drain_timeout", ""),
+    "the hold is skipped": ("cut off", "overlap", Takeovers.allowed, "return ~held if", "return -1 if"),
+    "the hold is doubled": (
+        "cut off",
+        "idle (lost)",
+        Electorate.__init__,
+        "self.hold_time = ",
+        "self.hold_time = 2 * self._lease_time + ",
+    ),
+    "nothing is inherited": (
+        "restart on the small side",
+        "overlap",
+        Electorate.adopt,
+        "self.absent[node.node_id] = node",
+        "pass",
+    ),
+    "an exit counts as a loss": (
+        "crashes",
+        "idle (exits)",
+        Witness._follow_live_set,
+        "may_run = node_id",
+        "self.exits.refute(node_id, now); may_run = True or node_id",
+    ),
+    "a tie hands nothing over": ("rollout in a tie", "idle (tie)", Witness.step, " or is_settled_tie", ""),
+    "a regained majority ends no wait": (
+        "majority at last",
+        "takeover",
+        Electorate.follow_majority,
+        "min(node.outvoted_at, now)",
+        "inf",
+    ),
+    "a lease that has ended is never renewed": (
+        "majority at last",
+        "recovery",
+        Lease._renew,
+        "> self._ends_at:",
+        "> self._ends_at > since:",
+    ),
+}
+EXCEPTIONS = {
+    "outdated worker": replace(TRIO, outdated="c", steps=(Split(("c",)), Wait(30))),
+    "start while cut off": replace(PAIR, steps=(Split(("a",)), Wait(5), End("a"), Start("a"), Wait(15))),
+    "new hosts": replace(PAIR, steps=(Split(("ax",)), Wait(10), Start("x"), Wait(35))),
+    "late regrouping": replace(FIVE, steps=(Split(("abc",)), Wait(80), Split(("ab",)), Wait(50))),
+}
+
+
+@pytest.mark.parametrize("name", CASES)
+def test_bounds_hold_without_an_exception(name):
+    assert not count_excuses(check(CASES[name]))
+
+
+@pytest.mark.parametrize("bug", BUGS)
+@pytest.mark.harness
+def test_planted_bug_is_found(bug, monkeypatch):
+    name, measure, *mutation = BUGS[bug]
+    mutate(monkeypatch, *mutation)
+    assert breaks(CASES[name], measure)
+
+
+@pytest.mark.parametrize("name", EXCEPTIONS)
+@pytest.mark.harness
+def test_exception_is_still_needed(name):
+    assert list(count_excuses(check(EXCEPTIONS[name]))) == [name]
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("seed", range(len(SCENARIOS)))
+def test_bounds_hold_in_a_drawn_case(seed):
+    check(draw(seed))
