@@ -65,6 +65,7 @@ def main() -> None:
     "--seed", type=int, default=lambda: random.randrange(10**6), show_default="random", help="The first seed."
 )
 @click.option("--mixed", is_flag=True, help=f"Run commit {OLD_RELEASE} in half of the workers.")
+@click.option("--old-seeds", is_flag=True, help="Run that commit only in two seeds, which have no jobs.")
 @click.option("--graceful", is_flag=True, help="Only start, drain and stop workers, and allow no warning.")
 @click.option(
     "--fault", "faults", type=click.Choice(list(FAULTS)), multiple=True, help="Use only these faults."
@@ -72,11 +73,12 @@ def main() -> None:
 @jobs_option
 @output_option
 @keep_option
-def run(
+def run(  # noqa: PLR0913  (one for each option)
     *,
     histories: int,
     seed: int,
     mixed: bool,
+    old_seeds: bool,
     graceful: bool,
     faults: tuple[str, ...],
     jobs: int,
@@ -86,10 +88,14 @@ def run(
     """Record and check new histories."""
     if graceful and faults:
         raise click.UsageError("--graceful chooses its own faults; omit --fault")
+    if mixed and old_seeds:
+        raise click.UsageError("--mixed and --old-seeds exclude each other; omit one")
     summary, cpu_before = Summary(), _cpu_time()
 
     async def play(seed: int) -> None:
-        settings = draw_settings(seed, list(FAULTS), is_mixed=mixed, is_graceful=graceful)
+        settings = draw_settings(
+            seed, list(FAULTS), is_mixed=mixed, is_graceful=graceful, has_old_seeds=old_seeds
+        )
         folder = _new_folder(output, f"seed-{seed}")
         await record(replace(settings, faults=faults or settings.faults), Libraries(old=Path(old)), folder)
         verdict = await trio.to_thread.run_sync(lambda: Verdict(History.load(folder)))
@@ -103,7 +109,7 @@ def run(
         )
 
     with tempfile.TemporaryDirectory(prefix="nemesis-") as old:
-        if mixed:
+        if mixed or old_seeds:
             extract(OLD_RELEASE, Path(old), "gossipgroups")
         _play_all(play, range(seed, seed + histories), jobs, advise)
     click.echo(f"CPU time per history: {(_cpu_time() - cpu_before) / histories:.0f} s")

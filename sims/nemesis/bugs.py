@@ -6,7 +6,7 @@ import shutil
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from sims.nemesis.checks import Check, jobs, membership, processes, requests, settling
+from sims.nemesis.checks import Check, jobs, membership, processes, quorum, requests, settling
 from sims.nemesis.settings import Settings
 from sims.processes.cluster import ROOT
 
@@ -51,6 +51,7 @@ def _under(*faults: str, length: float = 2, gap: float = 3) -> Settings:
 
 _SETTLING = Settings(storm=3, settle_timeout=12)
 """Without a fault or a bug, the cluster has settled at the first check."""
+_ONE_LONG_CUT = Settings(faults=["isolate"], long_cuts=1, storm=0.01, settle_timeout=12)
 _REPORTS = "protocol/convergence/reports.py"
 _OPERATIONS = "protocol/convergence/operations.py"
 _ANSWERER = "protocol/messaging/answerer.py"
@@ -155,6 +156,22 @@ _BUGS = [
         "stopping=(old.stopping | cancelled) & local.busy",
         "stopping=0",
         replace(_under("drain"), is_graceful=True),
+    ),
+    Bug(
+        quorum.runs_once,
+        "a node keeps its runs without answers",
+        "protocol/quorum/lease.py",
+        "return not self._needs_acks or now < self._ends_at",
+        "return True",
+        _ONE_LONG_CUT,
+    ),
+    Bug(
+        quorum.takeovers,
+        "an absent worker's claims never end",
+        "protocol/quorum/electorate.py",
+        " and now < node.outvoted_at + self.hold_time",
+        "",
+        _ONE_LONG_CUT,
     ),
     Bug(
         jobs.majority_lease,
@@ -280,8 +297,8 @@ _BUGS = [
         settling.final_owners,
         "nobody claims shard 0",
         _CLAIMANT,
-        "assigned & ~(claimed_elsewhere | old.claimed)",
-        "assigned & ~(claimed_elsewhere | old.claimed | 1)",
+        "startable & ~(claimed_elsewhere | old.claimed)",
+        "startable & ~(claimed_elsewhere | old.claimed | 1)",
         _SETTLING,
     ),
     Bug(

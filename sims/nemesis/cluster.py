@@ -106,7 +106,9 @@ class Cluster:
             "env",
             *self._prepare_environment(slot, role),
         ]
-        self.journal.write("start", process=role.id, name=role.name, api=role.api, is_old=role.is_old)
+        self.journal.write(
+            "start", process=role.id, name=role.name, api=role.api, is_old=role.is_old, has_jobs=role.has_jobs
+        )
         process = await spawn("sims.nemesis.worker", arguments, prefix, stderr=subprocess.PIPE)
         worker = Worker(role, WorkerProcess(process, Ledger()), trio.Event())
         assert process.stdin is not None and process.stdout is not None and process.stderr is not None  # noqa: PT018
@@ -124,7 +126,8 @@ class Cluster:
 
     def _new_role(self, slot: Slot) -> Role:
         settings = self.settings
-        seeds, is_old = self.slots[: settings.seed_nodes], settings.is_mixed and slot.index % 2 == 1
+        seeds, has_jobs = self.slots[: settings.seed_nodes], slot.index >= settings.old_seeds
+        is_old = not has_jobs or (settings.is_mixed and slot.index % 2 == 1)
         draft = self._scratch / "new-seeds"
         draft.write_text("\n".join(self.network.endpoints[seed.host] for seed in seeds))
         return Role(
@@ -132,6 +135,7 @@ class Cluster:
             name=slot.name,
             api=APIS[(settings.seed + slot.index) % len(APIS)],
             is_old=is_old,
+            has_jobs=has_jobs,
             library=str(self._libraries.old if is_old else self._libraries.current),
             bind=f"0.0.0.0:{PORT if slot in seeds else 0}",
             seed_file=str(draft.replace(self._scratch / "seeds")),

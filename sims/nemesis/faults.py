@@ -11,6 +11,7 @@ from random import Random
 import trio
 
 from sims.nemesis.cluster import Cluster, Slot, Worker
+from sims.nemesis.settings import LONG_CUT
 from sims.processes.namespaces import address_of
 
 AMPLE_DEADLINE = 40
@@ -50,13 +51,16 @@ class Injection:
         deadlines = [AMPLE_DEADLINE] if self.cluster.settings.is_graceful else [1, 6, 12]
         await self.cluster.drain(worker, self.random.choice([0, 2, 5]), self.random.choice(deadlines))
 
-    async def filter(self, rules: dict[Slot, str], hook: str = "input") -> None:
+    async def filter(self, rules: dict[Slot, str], hook: str = "input", *, is_long: bool = False) -> None:
         """Apply a rule of nftables to each of some hosts for a while."""
         table, by_host = f"table ip fault{self.number}", {slot.host: rule for slot, rule in rules.items()}
         for host, rule in by_host.items():
             chain = f"chain faults {{ type filter hook {hook} priority 0; {rule}; }}"
             await self.cluster.network.run(host, "nft", f"{table} {{ {chain}; }}")
-        await self.last()
+        if is_long:
+            await trio.sleep(LONG_CUT)
+        else:
+            await self.last()
         for host in by_host:
             await self.cluster.network.run(host, "nft", f"delete {table}")
 
@@ -76,7 +80,7 @@ class Injection:
         for senders, receivers in [(one, other), (other, one)] if is_mutual else [(one, other)]:
             addresses = ", ".join(address_of(slot.host) for slot in senders)
             rules |= dict.fromkeys(receivers, f"ip saddr {{ {addresses} }} {verdict}")
-        await self.filter(rules)
+        await self.filter(rules, is_long=self.random.random() < self.cluster.settings.long_cuts)
 
 
 def _names(slots: list[Slot]) -> str:
@@ -210,6 +214,8 @@ PROCESS_FAULTS: list[Fault] = [
     freeze,
     clock,
 ]
+LOSSES: list[Fault] = [replace, reschedule]
+"""The faults after which a host never answers again."""
 NETWORK_FAULTS: list[Fault] = [partition, isolate, one_way, bridge, reject, loss, throttle, unplug]
 FAULTS = {fault.__name__: fault for fault in PROCESS_FAULTS + NETWORK_FAULTS}
 

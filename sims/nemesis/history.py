@@ -89,6 +89,7 @@ class Process:
         self.id: str = self.start.process
         self.name: str = self.start.name
         self.is_old: bool = self.start.is_old
+        self.has_jobs: bool = getattr(self.start, "has_jobs", True)
         self.node: str | None = next((line.node for line in lines["started"]), None)
         self.stopping = lines.first("SIGTERM", "SIGKILL", "exit")
         self.ended = lines.first("exit")
@@ -117,6 +118,24 @@ class Process:
     def reads_after(self, time: float) -> list[Line]:
         return self.reads[bisect_right(self.reads, time, key=attrgetter("began")) :]
 
+    def reads_before(self, time: float) -> list[Line]:
+        return self.reads[: bisect_left(self.reads, time, key=attrgetter("time"))]
+
+    def events_about(self, other: Process, until: float) -> list[Line]:
+        """Return its events about another process's node."""
+        events = self._node_events.get(other.node, Lines([]))["event"] if other.node else []
+        return [line for line in events if line.time <= until and line.type.startswith("Node")]
+
+    def last_node_event(self, until: float) -> float:
+        """Return when its view of the nodes last changed, or it started."""
+        events = (line for line in self.lines["event"] if line.type.startswith("Node") and line.time < until)
+        return max([self.lines.first("started"), *(line.time for line in events)])
+
+    def kept_in_view(self, other: Process, until: float) -> bool:
+        """Return whether every reading up to a time, and for `SLACK` beyond, shows another as alive."""
+        reads = self.reads_before(until + SLACK)
+        return bool(reads) and all(other.node in read.alive for read in reads)
+
     def trusted(self, other: Process, start: float, end: float) -> bool:
         """Return whether every reading and event around an interval shows another process as alive."""
         first = bisect_left(self.reads, start, key=attrgetter("time")) - 1
@@ -143,6 +162,10 @@ class Process:
     def met(self, other: Process) -> float:
         """Return when it first learnt of another process's node."""
         return self._node_events.get(other.node, Lines([])).first("event")
+
+    def first_saw(self, other: Process) -> float:
+        """Return when a reading first showed another process as alive. Events omit those met at its start."""
+        return next((read.time for read in self.reads if other.node in read.alive), inf)
 
     def writes(self, group: str, member: str) -> list[Operation]:
         """Return the joins, updates and leaves that may have applied to one of its members."""

@@ -13,7 +13,7 @@ import trio
 
 from sims.nemesis.checks import SETTLING, Check
 from sims.nemesis.cluster import Cluster, Libraries, open_cluster
-from sims.nemesis.faults import FAULTS, PROCESS_FAULTS, Fault, Injection, resources
+from sims.nemesis.faults import FAULTS, LOSSES, PROCESS_FAULTS, Fault, Injection, resources
 from sims.nemesis.history import History
 from sims.nemesis.journal import read_journals
 from sims.nemesis.settings import CALM_FILE, Settings
@@ -29,6 +29,7 @@ class Nemesis:
         self._cluster, self._settings, self._journal = cluster, cluster.settings, cluster.journal
         self._numbers = count(1)
         self._taken: set[object] = set()
+        self._lost = 0
 
     async def run(self) -> float:
         """Play the whole history, and return the time of its end."""
@@ -77,11 +78,14 @@ class Nemesis:
             await trio.sleep_until(end)
 
     async def _inject(self, fault: Fault) -> None:
+        if fault in LOSSES and self._lost == self._settings.max_lost:
+            return
         number = next(self._numbers)
         random = Random(f"{self._settings.seed} fault {number}")
         if free := [slot for slot in self._cluster.slots if not resources(fault, slot) & self._taken]:
             slot = random.choice(free)
             self._taken |= resources(fault, slot)
+            self._lost += fault in LOSSES
             self._journal.write("fault", number=number, fault=fault.__name__, text=slot.name)
             await fault(Injection(self._cluster, slot, number, random))
             self._journal.write("healed", number=number)

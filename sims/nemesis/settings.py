@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -29,6 +29,12 @@ GRACEFUL_FAULTS = "terminate", "drain", "surge"
 OLD_RELEASE = "962a4ab7"
 """0.11.0, which half of the workers of a mixed history run."""
 
+QUORUM_VERSION = 9
+"""The first `Settings.version` in which jobs without a majority lease run once through network faults."""
+LONG_CUT = 40.0
+"""Seconds in which the others declare a host dead, outwait its claims, and take its shards."""
+OLD_SEEDS = 2
+
 CALM_FILE = "calm"
 """Once this file exists in a history's folder, the workers stop changing their memberships."""
 
@@ -41,6 +47,8 @@ class Settings:
     workers: int = 3
     faults: Sequence[str] = ()
     is_mixed: bool = False
+    old_seeds: int = 0
+    """How many of the first workers run the old release, and have no jobs."""
     is_graceful: bool = False
     """Whether workers restart one at a time and no handler raises, so that nothing deserves a warning."""
     storm: float = 42
@@ -48,6 +56,10 @@ class Settings:
     fault_gap: float = 3
     """The mean time between faults."""
     fault_lengths: Sequence[float] = (0.3, 1, 1.7, 2.5, 4, 7, 11, 16)
+    long_cuts: float = 0
+    """The share of the cuts between hosts that last for `LONG_CUT` instead."""
+    max_lost: int | None = None
+    """How many hosts may vanish for good. Without a majority, jobs would wait for an operator."""
     settle_timeout: float = 150
     """This exceeds the longest probation, and two backoffs of a job whose token the store has rejected."""
     seed_nodes: int = 3
@@ -64,24 +76,26 @@ class Settings:
     """The longest time that a shard normally takes to load."""
     pace: float = 0.5
     """The typical time between a worker's changes to one group, and between its requests to one job."""
-    version: int = 8
+    version: int = 9
     """The version of the workload. In 1, which 0.6.0 ran, there are no directories, and old workers have no
     `Share`. Hosted members came with 3. Old workers have both since 4. They run 0.8.0 in 5, 0.9.0 in 6,
-    0.10.0 in 7, and 0.11.0 in 8."""
+    0.10.0 in 7, and 0.11.0 since 8. Long cuts and seeds without jobs came with 9."""
 
     @property
     def max_callers(self) -> int:
-        """The most workers that can run at once."""
-        return self.workers + ("surge" in self.faults)
+        """The most workers with jobs that can run at once."""
+        return self.workers - self.old_seeds + ("surge" in self.faults)
 
 
-def draw_settings(seed: int, faults: Sequence[str], *, is_mixed: bool, is_graceful: bool) -> Settings:
+def draw_settings(
+    seed: int, faults: Sequence[str], *, is_mixed: bool, is_graceful: bool, has_old_seeds: bool = False
+) -> Settings:
     """Draw settings with a subset of `faults`, because some bugs need one fault many times in a row."""
     random = Random(seed)
-    workers = 2 * len(APIS) if is_mixed else random.randint(5, 7)
+    workers = 2 * len(APIS) if is_mixed or has_old_seeds else random.randint(5, 7)
     subset = random.sample(faults, random.choice([3, 5, 8, len(faults)]))
     lease, cleanup = random.choice([(6, 4), (3, 2), (3, 2)])
-    return Settings(
+    settings = Settings(
         seed=seed,
         workers=workers,
         faults=GRACEFUL_FAULTS if is_graceful else subset,
@@ -96,7 +110,10 @@ def draw_settings(seed: int, faults: Sequence[str], *, is_mixed: bool, is_gracef
         max_moves=random.choice([None, 1, 3]),
         max_load=random.choice([0, 0.3, 1.5]),
         pace=random.choice([0.5, 1, 2]),
+        long_cuts=random.choice([0, 0.3, 0.6]),
+        max_lost=workers // 2,
     )
+    return replace(settings, old_seeds=OLD_SEEDS, seed_nodes=OLD_SEEDS) if has_old_seeds else settings
 
 
 @dataclass(frozen=True)
@@ -108,6 +125,7 @@ class Role:
     """Its member id, which it may share with earlier processes."""
     api: str
     is_old: bool
+    has_jobs: bool
     library: str
     """The folder from which it must import gossipgroups."""
     bind: str

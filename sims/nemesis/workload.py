@@ -76,6 +76,7 @@ class Workload(ABC):
         self._shares = {
             job: gossipgroups.Share(needs_state=True, max_moves=settings.max_moves, warn_after=LOAD_WARNING)
             for job in SHARDS
+            if role.has_jobs
         }
         self._drained = {job: threading.Event() for job in self._shares}
 
@@ -137,9 +138,9 @@ class Workload(ABC):
             partial(self.journal.record_stalls, self.sleep),  # not in `_poll`, because getters can block
             self._poll,
             self._ask,
-            *(partial(self._change, group) for group in GROUPS),
+            *(partial(self._change, group) for group in GROUPS if group != WORK or self.role.has_jobs),
             *(partial(self._host, group) for group in GROUPS),
-            *(partial(task, job) for task in (self._take_part, self._route) for job in SHARDS),
+            *(partial(task, job) for task in (self._take_part, self._route) for job in self._shares),
         ]
 
     def _new_id(self) -> str:
@@ -214,7 +215,7 @@ class Workload(ABC):
         return {node.node_id.hex() for node in self.coordinator.nodes() if str(node.status) == "alive"}
 
     async def _change(self, group: str) -> None:
-        """Keep changing a group until the calm. Every worker ends as a member of WORK."""
+        """Keep changing a group until the calm. Every worker with jobs ends as a member of WORK."""
         is_member, random = False, self._random
         while not (self.folder / CALM_FILE).exists() or (group == WORK and not is_member):
             if is_member:
@@ -313,7 +314,7 @@ class Workload(ABC):
             options["majority"] = gossipgroups.Majority(
                 settings.max_callers, settings.lease, settings.cleanup
             )
-        await self.call_job(job, key=job, retry=True, **options)
+        await self.call_job(job, key=job, retry=True, **options)  # the old release needs `retry`
         self.journal.write("drained", job=job)
         self._drained[job].set()
 

@@ -111,6 +111,17 @@ class Script:
         self.add(began, NEMESIS, "fault", number=began, fault=name, text="a")
         self.add(ended, NEMESIS, "healed", number=began)
 
+    def give_up(self, time, author, node):
+        self.event(time, author, "NodeFailed", group=None, member=None, node=node)
+
+    def lose_sight_of_c(self):
+        """Leave a majority that agrees on who is alive."""
+        for line in self.lines:
+            if line.kind == "read" and line.time > 26:
+                line.alive = list("ab")
+        for name in "ab":
+            self.event(26, name, "NodeLeft", group=None, member=None, node="c")
+
     def pause(self, began, ended, name):
         self.add(began, NEMESIS, "SIGSTOP", process=name)
         self.add(ended, NEMESIS, "SIGCONT", process=name)
@@ -156,6 +167,12 @@ BREACHES = {
         [s.edit(time, "c", "read", groups={CHURN: {"c": ["c", 1]}}) for time in range(10, 25)],
     ),
     "single_owner": lambda s: s.run(20, 31, "b"),
+    "runs_once": lambda s: (
+        s.fault(15, 29, "isolate"),
+        s.edit(29, "a", "read", alive=["a"]),
+        s.run(10, 31, "b"),
+    ),
+    "takeovers": lambda s: (s.lose_sight_of_c(), s.edit(30, "a", "run", time=58)),
     "majority_lease": lambda s: s.run(20, 31, "b", MAJORITY),
     "token_order": lambda s: s.run(10, 20, "b", token=99),
     "drains": lambda s: s.add(10, "c", "drain", wait=0, deadline=1),
@@ -174,9 +191,28 @@ BREACHES = {
     "final_owners": lambda s: s.edit(END - 1, "b", "read", runners={PLAIN: {}, MAJORITY: {}}),
     "final_service": lambda s: s.edit(50, "b", "asked", outcomes=[[None, "timeout"]]),
 }
+
+
+def before_quorums(script):
+    script.lines[0].settings.update(version=8)
+
+
+def mixed(script):
+    script.lines[0].settings.update(is_mixed=True)
+
+
 EXCUSES = [
-    ("single_owner", lambda s: (s.fault(20, 29, "loss"), s.edit(29, "a", "read", alive=["a"]))),
-    ("single_owner", lambda s: s.event(29.5, "a", "NodeSuspected", group=None, member=None, node="b")),
+    ("single_owner", lambda s: (mixed(s), s.fault(20, 29, "loss"), s.edit(29, "a", "read", alive=["a"]))),
+    (
+        "single_owner",
+        lambda s: (mixed(s), s.event(29.5, "a", "NodeSuspected", group=None, member=None, node="b")),
+    ),
+    ("runs_once", before_quorums),
+    ("runs_once", mixed),
+    ("runs_once", lambda s: s.pause(16, 28, "b")),
+    ("runs_once", lambda s: s.fault(3, 14, "reject")),
+    ("takeovers", before_quorums),
+    ("takeovers", lambda s: s.fault(27, 39, "loss")),
     ("majority_lease", lambda s: s.pause(25, 30.5, "b")),
     ("token_order", lambda s: s.fault(5, 15, "clock")),
     ("convergence", lambda s: s.edit(9, "c", "read", alive=["c"])),
@@ -286,6 +322,20 @@ def test_only_peers_may_read_a_predecessor_and_only_just_after_a_merge(reader, m
 def test_unknown_reason_is_a_violation():
     verdict = judge(lambda s: s.event(3, "b", LEFT, kind="callback", reason="unknown"))
     assert membership.own_member in verdict.violations
+
+
+@pytest.mark.parametrize(("ended", "holds"), [(20, True), (25, False)])
+def test_lost_owner_must_have_time_for_its_cleanup(ended, holds):
+    verdict = judge(lambda s: (s.fault(8, 35, "isolate"), s.give_up(9, "a", "b"), s.run(5, ended, "b")))
+    assert [check.__name__ for check in verdict.violations] == ([] if holds else ["runs_once"])
+
+
+def test_old_workers_excuse_no_idle_shard():
+    assert judge(BREACHES["takeovers"], mixed).outcome is Outcome.VIOLATED
+
+
+def test_earlier_pause_excuses_no_overlap():
+    assert judge(BREACHES["runs_once"], lambda s: s.pause(11, 14, "b")).outcome is Outcome.VIOLATED
 
 
 def test_fault_alone_excuses_no_overlap():

@@ -104,7 +104,9 @@ class Histories(Search):
     inconclusive_statuses = (INCONCLUSIVE,)
 
     def command(self, seed: int) -> Command:
-        (kind,) = Random(seed).choices([[], ["--mixed"], ["--graceful"]], weights=[6, 3, 1])
+        (kind,) = Random(seed).choices(
+            [[], ["--mixed"], ["--old-seeds"], ["--graceful"]], weights=[5, 3, 1, 1]
+        )
         return Command(["sims.nemesis", "run", "--seed", str(seed), *kind, "--output", str(OUTPUT)])
 
     def read_findings(self, output: str, seed: int) -> dict[str, Command]:
@@ -163,6 +165,7 @@ SEARCHES: dict[str, Search] = {
     "shifted-seeds": Tests(_test_files(), 10, SHIFTED_SEEDS),
     "jobs-majority": _jobs("--majority", 20),
     "explorer-fleet": _explorer("--fleet", 20),
+    "jobs-network": _jobs("--network", 27),
     "calls": _property("tests/calling/test_schedules.py", "GOSSIPGROUPS_CALL_SCHEDULES", 30),
     "jobs-fleet": _jobs("--fleet", 12),
     "directories": _property("tests/conformance/test_directories.py", "GOSSIPGROUPS_DIRECTORIES", 10),

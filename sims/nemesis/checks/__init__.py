@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from sims.nemesis.checks import jobs, membership, processes, requests, settling
+from sims.nemesis.checks import jobs, membership, processes, quorum, requests, settling
 from sims.nemesis.history import History, Violation
 
 Check = Callable[[History], Iterator[Violation]]
@@ -28,6 +28,8 @@ TIMED: list[Check] = [
     membership.dead_stay_gone,
     membership.convergence,
     jobs.single_owner,
+    quorum.runs_once,
+    quorum.takeovers,
     jobs.majority_lease,
     jobs.token_order,
     jobs.drains,

@@ -40,6 +40,8 @@ def drains(history: History) -> Iterator[Violation]:
     """A drain takes no new shards. Its calls return after the last cleanup, and soon after the deadline."""
     for drain, job in product(history.lines["drain"], SHARDS):
         process = history.by_id[drain.author]
+        if not process.has_jobs:
+            continue
         returns = [line for line in process.lines["drained"] if line.job == job]
         returned = min([process.stopping, history.end, *(line.time for line in returns)])
         began = max(drain.time, process.lines.first("started"))

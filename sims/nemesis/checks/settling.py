@@ -88,7 +88,7 @@ def final_service(history: History) -> Iterator[Violation]:
     for process in history.processes:
         if process.stopping == inf and not process.reads:
             yield Violation(f"{process.id} has not started", process.start)
-    for process, job in product(_survivors(history), jobs):
+    for process, job in product((one for one in _survivors(history) if one.has_jobs), jobs):
         # The penalty for an exception can outlast the history.
         has_raised = any(run.is_rejected for run in history.runs_of(process, job))
         lacks_share = process.is_old and history.settings.version == 1
