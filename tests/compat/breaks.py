@@ -47,6 +47,14 @@ BREAKS: tuple[Break, ...] = (
         step='Read a `Server`\'s port from the capability `"gossipgroups.port"` instead of `"port"`.',
         samples=("tests/servers/test_called_workers.py::test_worker_finishes_its_conversations",),
     ),
+    Break(
+        step="Give a job a `key` if its callers pass different functions.",
+        samples=("tests/integration/test_examples.py::test_fenced_store_rejects_the_paused_writer",),
+    ),
+    Break(
+        step="To keep the earlier behaviour, in which each side of a partition runs every job, set",
+        samples=("tests/docs/test_nightly.py::test_two_owners_in_a_partition_run_a_night_once",),
+    ),
 )
 
 

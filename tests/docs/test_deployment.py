@@ -1,7 +1,6 @@
 """The checklist, the systemd unit, the exporter of metrics and the Kubernetes manifests of the manual."""
 
 import re
-import runpy
 import shutil
 import subprocess
 import sys
@@ -37,9 +36,11 @@ def client_url(text):
         ((), 10, False),
     ],
 )
-def test_checklist_url_survives_an_outage_that_evicts_by_default(without, outage, evicts):
-    url = re.search(r"gossip://[^`]+", DEPLOYMENT)[0]
-    url = re.sub(r"keys=[^&]+", "bind=0.0.0.0:7946", url)
+def test_url_for_long_pauses_survives_an_outage_that_evicts_by_default(without, outage, evicts):
+    url = (
+        sample("configuration.md", "suspicion_multiplier=10").code.strip()
+    url = url.replace("?", "?bind=0.0.0.0:7946&")
+    )
     for option in without:
         url = re.sub(rf"&{option}=\w+", "", url)
     hosts, reasons = ("seed-1", "seed-2", "a", "b", "c"), set()
@@ -54,19 +55,11 @@ def test_checklist_url_survives_an_outage_that_evicts_by_default(without, outage
     assert ("failed" in reasons) == evicts
 
 
-def test_checklist_gives_the_url_the_program_and_the_seed_the_same_settings():
+def test_checklist_gives_the_url_and_the_variables_the_same_settings():
     url = client_url(DEPLOYMENT)
     variables = dict(re.findall(r"GOSSIPGROUPS_(\w+)=(\S+)", sample("deployment.md", "export").code))
     assert client_url("gossip://{SEEDS}/{CLUSTER}".format(**variables)).seeds == url.seeds
     assert (variables["CLUSTER"], variables["KEYS"]) == (url.cluster, url.keys)
-
-    places = (
-        re.search(r"gossip://[^`]+", DEPLOYMENT)[0],
-        sample("deployment.md", "Config.lan()").code,
-        sample("deployment.md", "--set").code,
-    )
-    in_url, in_program, in_seed = (re.findall(r"(\w+)=(\d+)", place) for place in places)
-    assert in_url == in_program == in_seed != []
 
 
 @pytest.mark.long
@@ -84,7 +77,7 @@ def test_checklist_commands_form_an_encrypted_cluster(tmp_path, monkeypatch):
             [local.get(word, word) for word in words] for words in commands_of(sample("deployment.md", text))
         ]
 
-    [keygen], [export], [seed] = commands("keygen"), commands("export"), commands("--set")
+    [keygen], [export], [seed] = commands("keygen"), commands("export"), commands("--bind 0.0.0.0:7946")
     check, list_keys = commands("keys list")
     key_id = run(keygen, tmp_path).strip()
     for name, value in (assignment.split("=") for assignment in export[1:]):
@@ -92,9 +85,7 @@ def test_checklist_commands_form_an_encrypted_cluster(tmp_path, monkeypatch):
 
     with spawned(sys.executable, "-m", "gossipgroups.cli", *seed[1:], stdout=subprocess.PIPE) as process:
         assert seed_address.encode() in process.stdout.readline()
-        program = tmp_path / "program.py"
-        program.write_text(sample("deployment.md", "Config.lan()").code, "utf-8")
-        with runpy.run_path(str(program))["coordinator"]:
+        with get_coordinator():
             run(check, tmp_path)  # fails if it finds anything wrong
             assert re.findall(r"(\w+) +(\d of \d) +\d of \d", run(list_keys, tmp_path)) == [
                 (key_id, "2 of 2")

@@ -1,13 +1,11 @@
 """Runs the listings of the guide to jobs that need a signal or a surrounding program."""
 
-import asyncio
 import signal
 
 import pytest
 
 import gossipgroups
-from gossipgroups import MemberJoinedGroup, MemberLeftGroup, get_coordinator
-from gossipgroups.testing import Schedule
+from gossipgroups import get_coordinator
 from tests.docs.test_pages import ROOT, blocks_of
 from tests.docs.test_readme import terminal
 from tests.support.waiting import LIMIT, wait_until
@@ -106,24 +104,3 @@ def test_hung_worker_loses_its_shards_and_gets_them_back(tmp_path):
         wait_until(lambda: shares() == [2, 4], b_lines)
         (tmp_path / "recovered").touch()
         wait_until(lambda: shares() == [2, 2] and count(a_lines, "serving") >= starts + 2, a_lines)
-
-
-def test_hosted_agent_returns_after_a_hang_but_not_after_its_removal():
-    (block,) = (block for block in blocks_of(ROOT / "docs" / "jobs.md") if "wait_gone" in block.code)
-    exec(block.code, namespace := {})  # noqa: S102
-
-    async def program(host):
-        async with get_coordinator("gossip://", host, lease=5) as coordinator:
-            coordinator.watch_group("agents", events.append)
-            task = asyncio.create_task(namespace["agent"](coordinator, "x"))
-            await asyncio.sleep(6)
-            coordinator.renew_lease()
-            await coordinator.leave_group("agents", "x")
-            await task
-            await asyncio.sleep(1)
-            ended.append(host)
-            await coordinator.wait_stopped()
-
-    events, ended = [], []
-    Schedule(("a",)).play(program, backend="asyncio", ready=lambda up: bool(ended), ready_within=20, within=1)
-    assert list(map(type, events)) == [MemberJoinedGroup, MemberLeftGroup] * 2

@@ -148,6 +148,7 @@ FORMATS: dict[str, Callable[[Any], str]] = {
     **dict.fromkeys(("hashes", "digests", "cookie"), _hex_words),
     **dict.fromkeys(("name", "group", "member", "topic"), _text),
     "bits": lambda value: bin(int.from_bytes(value, "big")),
+    **dict.fromkeys(("after", "vouches_for"), lambda value: value.hex() or "empty"),
     "scope": _scope,
     "address": _address,
     "status": lambda value: Status(value).name.lower(),
@@ -292,6 +293,10 @@ def _all_samples() -> dict[str, tuple[list[Any], list[Any]]]:
             [[], [b""] * items, [bytes(register)]],
             [[b""] * (items + 1), [bytes(register + 1)], b""],
         ),
+        "time": ([0, 2**48 - 1], [-1, 2**48, None]),
+        "cursor": ([b"", bytes(8)], [bytes(7), bytes(9), 0]),
+        "tags": ([b"", bytes(limits["tags"][0])], [bytes(3), bytes(limits["tags"][0] + 4)]),
+        "[id]": ([[], [bytes(8)] * items], [[bytes(8)] * (items + 1), [b""]]),
         "[u32]": ([[], [0] * items], [[0] * (items + 1), [-1]]),
     }
 
@@ -381,6 +386,7 @@ def test_every_field_named_in_the_text_exists() -> None:
     prose = re.sub(r"^```.*?^```$|`\w+/[\w/.]*`", "", DOCUMENT, flags=re.M | re.S)  # no code or paths
     named = set(re.findall(r"(?<![.\w])[a-z]+(?:_[a-z]+)+\b", prose))  # no modules
     known = {field.name for field in fields(Config)} | {"digest_size", "join_timeout"}
+    known |= {*messages.Absent._fields, *messages.Absentee._fields, *messages.JobClaim._fields}
     known |= {"max_moves", "min_members"}  # options of a job
     known |= {name for names in REGISTER_FIELDS.values() for name in names}
     assert {"probe_period", "settle_retry", "forget_after"} <= named <= known
