@@ -204,3 +204,20 @@ tests:
       - {series: 'gossipgroups_dropped_datagrams_total{job="prod", instance="a", reason="sealed"}', values: "0x9 5 15 20x40"}
     promql_expr_test:
       - {expr: 'last_over_time(ALERTS{alertstate="firing"}[1h])', eval_time: 20m, exp_samples: []}
+
+  - name: jobs wait for a lost host until it is forgotten
+    interval: 1m
+    input_series:
+      - {series: 'gossipgroups_jobs_waiting{job="prod", instance="a"}', values: "0x4 1x5 0x5"}
+      - {series: 'gossipgroups_jobs_waiting{job="prod", instance="seed"}', values: "0x4 1x5 0x5"}
+      - {series: 'gossipgroups_jobs_waiting{job="other", instance="a"}', values: "0x16"}
+    alert_rule_test:
+      - {alertname: GossipgroupsJobsWaiting, eval_time: 6m, exp_alerts: []}
+      - alertname: GossipgroupsJobsWaiting
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {job: prod, severity: critical}
+            exp_annotations:
+              summary: Jobs in prod wait for absent hosts, as 2 node(s) see it
+              description: Run 'gossipgroups jobs' beside a waiting node to see the hosts. Restore them, or run 'gossipgroups forget' if they are down.
+      - {alertname: GossipgroupsJobsWaiting, eval_time: 11m, exp_alerts: []}

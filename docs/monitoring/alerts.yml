@@ -46,8 +46,9 @@ groups:
 
       # Needs metrics that another thread serves, such as prometheus-client's start_http_server with a
       # CoordinatorCollector, or another worker. If the blocked loop serves them, GossipgroupsNodeSilent fires instead.
+      # The metric and the log report a block after 10 s, which is too soon to wake anyone.
       - alert: GossipgroupsEventLoopBlocked
-        expr: gossipgroups_blocked_seconds > 0
+        expr: gossipgroups_blocked_seconds >= 60
         labels: {severity: critical}
         annotations:
           summary: The event loop of {{ $labels.instance }}{{ with $labels.worker }} (worker {{ . }}){{ end }} has been blocked for {{ $value | humanizeDuration }}
@@ -112,6 +113,16 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has reached its limit on {{ $labels.limit }}"
           description: See any node's log for the top writer.
+
+      # Such a wait may never end without an operator. The ordinary delay after one lost host does not count, and
+      # 'for' outlasts a new node's wait for its seeds. The small side of a partition fires it too.
+      - alert: GossipgroupsJobsWaiting
+        expr: count by (job) (gossipgroups_jobs_waiting == 1)
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: Jobs in {{ $labels.job }} wait for absent hosts, as {{ $value }} node(s) see it
+          description: Run 'gossipgroups jobs' beside a waiting node to see the hosts. Restore them, or run 'gossipgroups forget' if they are down.
 
       # One node has seen idle shards at every scrape for 3 minutes, in which no node came or went. Otherwise the
       # scrapes may have caught successive handovers, so all nodes must have seen idle shards for 15 minutes.

@@ -6,6 +6,7 @@ from bisect import bisect_left
 from collections import Counter
 from dataclasses import dataclass, field
 from math import inf
+from typing import NamedTuple, TypeAlias
 
 from gossipgroups.protocol.ids import Address
 
@@ -31,6 +32,24 @@ ANSWER_OUTCOMES = ("answered", "error", "no handler", "busy", "gone")
 """All possible keys of `Stats.answers`."""
 ASK_OUTCOMES = (*ANSWER_OUTCOMES, "timeout", "unsupported")
 """All possible keys of `Stats.asks`."""
+
+NodeOnHost: TypeAlias = tuple[str, str]
+"""A node's name, and the address of its host."""
+
+
+class Votes(NamedTuple):
+    """Whether jobs wait, as one node sees it. Only nodes with jobs and their seeds count the voting hosts."""
+
+    is_waiting: bool = False
+    has_jobs: bool = False
+    voters: int = 0
+    reached: int = 0
+    absent: tuple[NodeOnHost, ...] = ()
+    outvoted: tuple[NodeOnHost, ...] = ()
+    """The absent workers whose jobs move without an operator."""
+    silent_seeds: tuple[str, ...] = ()
+    """The seeds for which a new node waits, if nothing else makes it wait."""
+    doubt_timeout: float | None = None
 
 
 @dataclass(slots=True)
@@ -104,4 +123,6 @@ class Stats:
     """Requests that this node has served, by outcome."""
     is_reachable: bool = True
     """Whether peers can reach this node's advertised address, as far as it knows."""
+    votes: Votes = field(default_factory=Votes)
+    """Replaced on every change, so that any thread may read it."""
     convergence: ConvergenceTimes = field(default_factory=ConvergenceTimes)

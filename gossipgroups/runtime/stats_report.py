@@ -17,6 +17,7 @@ def report_stats(handle: NodeHandle) -> dict[str, Any]:
 
     stats, snapshot = handle.stats, handle.snapshot
     counts = tuple(stats.convergence.counts)  # the gossip thread may change them
+    votes = stats.votes
     shards, local_shards = count_shards(snapshot.claims, snapshot.views, snapshot.busy, handle.node_id)
     return {
         "received": stats.received,
@@ -52,5 +53,8 @@ def report_stats(handle: NodeHandle) -> dict[str, Any]:
         "members": snapshot.views.sizes(),
         "shards": shards,
         "local_shards": local_shards,
+        "jobs_waiting": votes.is_waiting,
+        "voting_hosts": {"reached": votes.reached, "silent": votes.voters - votes.reached},
+        "absent_nodes": [{"name": name, "host": host} for name, host in votes.absent],
         "calls": handle.call_counts.report(),
     }

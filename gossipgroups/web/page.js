@@ -224,6 +224,9 @@
     const notice = notices[state.phase] ?? (state.reachable ? callsNotice(state.calls) : unreachable);
     find("notice").hidden = !notice;
     if (find("notice").textContent !== notice) find("notice").textContent = notice;
+    const wait = state.phase === "running" ? state.wait : null;
+    find("wait").hidden = !wait;
+    draw("wait", wait, () => (wait ? [make("span", wait)] : []));
     if (!state.counts) return;
 
     const { counts, nodes, gone, groups, history, convergence } = state;

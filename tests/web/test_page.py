@@ -18,6 +18,7 @@ from selenium.webdriver.support.ui import WebDriverWait
 
 import gossipgroups as gg
 from gossipgroups.formatting.text import printable
+from gossipgroups.protocol.stats import Votes
 from gossipgroups.runtime.call_counts import MAX_RECENT, OUTCOMES
 from gossipgroups.web.server import Server
 from tests.cli.test_commands import ESCAPES, IN_A_TERMINAL, running
@@ -145,6 +146,26 @@ def test_page_shows_which_member_runs_each_job(browser):
             assert "gossipgroups.claims" not in get(url + path).text
         assert "gossipgroups_groups 1.0" in get(f"{url}metrics").text
         assert "gossipgroups.claims" not in browser.find_element("tag name", "main").text
+        assert console_messages(browser) == []
+
+
+@pytest.mark.long
+def test_page_says_why_jobs_wait_for_as_long_as_they_do(browser):
+    with a_coordinator("host-1") as one, serving(one) as url:
+        emulate(browser, 360, 800)
+        browser.get(url)
+        wait_for_text(browser, "groups", "No groups.")
+        line = browser.find_element("id", "wait")
+        assert not line.is_displayed()
+        absent = (HTML, "192.0.2.8"), ("\u202e" + "x" * 100, "192.0.2.8")
+        one._handle.stats.votes = Votes(is_waiting=True, voters=2, reached=1, absent=absent)
+        wait_for_text(
+            browser, "wait", "1 of 2 voting hosts", HTML, "\\u202e", "gossipgroups forget 192.0.2.8"
+        )
+        assert line.is_displayed()
+        assert browser.execute_script("return document.documentElement.scrollWidth") <= 360
+        one._handle.stats.votes = Votes()
+        WebDriverWait(browser, WAIT, 0.02).until(lambda _: not line.is_displayed())
         assert console_messages(browser) == []
 
 

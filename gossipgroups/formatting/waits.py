@@ -1,0 +1,83 @@
+"""Says why jobs wait and what ends the wait, in the same words for logs, commands and the live page.
+
+Names are quoted with their unprintable characters escaped. Local queries import this, so it imports little.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from gossipgroups.errors import MAX_NAMES_SHOWN, name_list
+from gossipgroups.formatting.text import counted
+from gossipgroups.protocol.stats import NodeOnHost, Votes
+
+TWO_HOSTS_ADVICE = (
+    "If either falls silent, the other cannot tell that from a partition, so the silent host's jobs wait "
+    "until it returns or is forgotten. Run a seed on a third host, or set doubt_timeout if running twice is "
+    "better than not running"
+)
+
+
+def describe_nodes(nodes: Iterable[NodeOnHost]) -> str:
+    """Return text such as "10.0.0.2 ('a', 'b'), 10.0.0.3 ('c')", abridged if it would be long."""
+    names: dict[str, set[str]] = {}
+    for name, host in nodes:
+        names.setdefault(host, set()).add(name)
+    hosts = [f"{host} ({name_list(tuple(sorted(names[host])))})" for host in sorted(names)]
+    return _abridge(hosts, "host")
+
+
+def describe_cause(votes: Votes) -> str:
+    """Return why jobs wait."""
+    if votes.silent_seeds:
+        return (
+            f"it has met no other host, and the seeds {_abridge(list(votes.silent_seeds), 'seed')} are silent"
+        )
+    if 2 * votes.reached > votes.voters:  # the lease has ended before the suspicions have caught up
+        count = f"too few of the {votes.voters} voting hosts answer in time"
+    else:
+        count = f"it reaches only {votes.reached} of {votes.voters} voting hosts"
+    return f"{count}; absent: {describe_nodes(votes.absent)}" if votes.absent else count
+
+
+def describe_remedy(votes: Votes) -> str:
+    """Return what ends the wait."""
+    if votes.silent_seeds:
+        return "The wait ends when another host answers, or within 60 s of the node's start"
+    if not votes.absent:
+        return "The wait ends when they answer again; check the network and the load of this host"
+    ends = "The wait ends when absent hosts return, or new ones make a majority"
+    is_cut_off = votes.reached == 1 and votes.voters > 2
+    if votes.doubt_timeout is not None and not is_cut_off:
+        ends += f", or {votes.doubt_timeout:g} s after the loss (doubt_timeout)"
+    hosts = sorted({host for _, host in votes.absent})
+    arguments = " ".join(hosts) if len(hosts) <= MAX_NAMES_SHOWN else "HOST..."
+    return (
+        f"{ends}. Absent nodes may still be running the jobs; once you are sure that they are down, run "
+        f"'gossipgroups forget {arguments}'"
+    )
+
+
+def choose_waiting(counts: Iterable[tuple[str, Votes]]) -> tuple[str, Votes] | None:
+    """Return the name and the count of a node that waits. One with jobs knows more than a seed."""
+    waiting = [(name, votes) for name, votes in counts if votes.is_waiting]
+    return min(waiting, key=lambda count: (not count[1].has_jobs, count[0]), default=None)
+
+
+def describe_wait(node: str, votes: Votes) -> str:
+    """Return the cause and the remedy. `node` is the name of the node that has counted the votes."""
+    return f"jobs wait, as node {node!r} sees it: {describe_cause(votes)}. {describe_remedy(votes)}"
+
+
+def describe_hold(votes: Votes) -> str:
+    """Return why the jobs of outvoted workers have not moved yet."""
+    return (
+        f"lost: {describe_nodes(votes.outvoted)}. A lost host's jobs move once it can no longer be running "
+        "them, which takes 22 s with the default settings"
+    )
+
+
+def _abridge(items: list[str], noun: str) -> str:
+    hidden = len(items) - MAX_NAMES_SHOWN
+    more = f" and {counted(hidden, f'more {noun}')}" if hidden > 0 else ""
+    return ", ".join(items[:MAX_NAMES_SHOWN]) + more
