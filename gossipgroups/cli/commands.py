@@ -22,6 +22,7 @@ from gossipgroups.cli.options import (
     ask_option,
     node_options,
     observer_options,
+    read_connection,
     read_guest_connection,
     shared_flags,
 )
@@ -73,6 +74,7 @@ def gossipgroups() -> None:
                             gossipgroups jobs
     Query the members:      gossipgroups ask workers load
     Diagnose problems:      gossipgroups check
+    End a wait of jobs:     gossipgroups forget 192.0.2.8
     Predict performance:    gossipgroups plan --nodes 500 --loss 1%
     Simulate an outage:     gossipgroups simulate --nodes 12 --shards 64 --cut 4:60s
     Enable encryption:      gossipgroups keygen --out cluster.keys
@@ -328,12 +330,41 @@ def jobs(
 ) -> None:
     """Print which member runs each job and shard.
 
-    Jobs that need attention, such as those that nobody runs, come first.
+    Jobs that need attention, such as those that nobody runs, come first. If jobs wait for absent hosts, a
+    line on standard error names those.
     """
     from gossipgroups.cli.query.show import show_jobs  # noqa: PLC0415
 
     with reported_errors():
         show_jobs(connection, selector, group, show_all=show_all, as_json=as_json)
+
+
+@gossipgroups.command()
+@click.argument("names", metavar="NAME... [URL]", nargs=-1, required=True)
+@ask_option
+@shared_flags(observes=True)
+def forget(*, names: tuple[str, ...], selector: str | None, **flags: Any) -> None:
+    """Tell the cluster that absent nodes are down, so that their jobs move.
+
+    NAME is a node's name, id or address, or the address of a host. 'gossipgroups jobs' lists the absent ones.
+    First make sure that they are down: if they are only cut off, their jobs may run twice.
+
+    The exit status is 1 if a NAME is alive or unknown, in which case nothing is forgotten, or if some node
+    could not be told.
+
+    \b
+    Examples:
+      gossipgroups forget worker-2
+      gossipgroups forget 192.0.2.8 192.0.2.9 --seeds 192.0.2.7 --keys cluster.keys
+    """  # noqa: D301  (click needs the literal \b)
+    urls = [name for name in names if name.lower().startswith("gossip://")]
+    nodes = [name for name in names if name not in urls]
+    if len(urls) > 1 or not nodes:
+        raise click.UsageError("specify at least one node or host to forget, and at most one URL")
+    connection = read_connection(urls[0] if urls else None, flags, observes=True)
+    from gossipgroups.cli.forget import forget  # noqa: PLC0415
+
+    run_async(lambda: forget(nodes, connection, selector))
 
 
 @gossipgroups.command()

@@ -30,6 +30,7 @@ class Cause(StrEnum):
     HOST = "host"
     ICMP = "icmp"
     ISOLATED = "isolated"
+    JOBS = "jobs"
     KEYS = "keys"
     LIMIT = "limit"
     LOSS = "loss"

@@ -1,0 +1,41 @@
+"""Diagnoses jobs that wait, and settings under which they would wait or run twice. Performs no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator
+
+from gossipgroups.cli.check.findings import Cause, Finding, error, note
+from gossipgroups.cli.query.votes import Witness
+from gossipgroups.errors import name_list
+from gossipgroups.formatting.waits import TWO_HOSTS_ADVICE, choose_waiting, describe_wait
+from gossipgroups.parsing import format_field
+
+
+def diagnose_jobs(witnesses: Collection[Witness]) -> Iterator[Finding]:
+    """Yield findings from the nodes' counts of the voters."""
+    workers = [one for one in witnesses if one.votes.has_jobs]
+    if waiting := choose_waiting((one.name, one.votes) for one in witnesses):
+        yield error(Cause.JOBS, describe_wait(*waiting))
+    elif any(one.votes.voters == 2 and one.votes.doubt_timeout is None for one in workers):
+        yield note(Cause.JOBS, f"the jobs have only two voting hosts. {TWO_HOSTS_ADVICE}")
+    yield from _diagnose_difference(
+        "drain_timeout",
+        ((one.name, one.drain_timeout) for one in workers),
+        "After a partition, a job may start while a node with a higher value is still cleaning up",
+    )
+    yield from _diagnose_difference(
+        "doubt_timeout",
+        ((one.name, one.votes.doubt_timeout) for one in workers),
+        "In a partition, the nodes with the lowest value start jobs that the others may still be running",
+    )
+
+
+def _diagnose_difference(
+    field: str, values: Iterable[tuple[str, float | None]], effect: str
+) -> Iterator[Finding]:
+    names: dict[str, set[str]] = {}
+    for name, value in values:
+        names.setdefault(format_field(value, " s"), set()).add(name)
+    if len(names) > 1:
+        parts = "; ".join(f"{value} on {name_list(tuple(sorted(names[value])))}" for value in sorted(names))
+        yield note(Cause.JOBS, f"nodes with jobs differ in {field}: {parts}. {effect}: use one value")

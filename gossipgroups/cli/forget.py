@@ -1,0 +1,142 @@
+"""`gossipgroups forget`: tells a cluster that absent nodes have exited, so that their jobs can move.
+
+Nodes do not gossip this, so the command tells each of them. It first asks all of them whom they miss, because
+a new process knows the absent nodes only from its peers, and has no registers for them.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Collection, Iterable, Sequence
+from contextlib import suppress
+from ipaddress import ip_address
+from typing import TypeAlias
+
+import trio
+
+from gossipgroups.cli.options import Connection
+from gossipgroups.cli.query.local import LocalNode
+from gossipgroups.cli.query.remote import observe
+from gossipgroups.cli.query.sources import choose_source
+from gossipgroups.cli.query.votes import QUERY_TIMEOUT, peers_of, run_survey, through
+from gossipgroups.errors import GossipError, name_list
+from gossipgroups.formatting.text import counted, printable
+from gossipgroups.formatting.waits import describe_nodes
+from gossipgroups.parsing import quoted
+from gossipgroups.protocol.ids import Peer
+from gossipgroups.protocol.quorum.absent import AbsentNode
+from gossipgroups.protocol.registers import NodeRegister
+from gossipgroups.protocol.status import Status
+
+Named: TypeAlias = AbsentNode | NodeRegister
+
+
+async def forget(names: Sequence[str], connection: Connection, selector: str | None) -> int:
+    """Forget all the named nodes or none, and return the exit status. Raises `GossipError`."""
+    connection = await trio.to_thread.run_sync(_choose_connection, connection, selector)
+    observation = await observe(connection)
+    registers = observation.snapshot.registers
+    live = [node for node in registers.values() if node.status.live]
+    peers = peers_of(observation, (node.node_id for node in live))
+    if not peers:  # until 0.11.0
+        raise GossipError("nothing was forgotten: all nodes run an older release, whose jobs wait for nobody")
+
+    lists = await run_survey(connection, peers, connection.join_timeout)
+    absent = {
+        entry.node_id: AbsentNode.decode(entry, 0.0)
+        for answer in lists.answers.values()
+        for entry in answer.absentees
+    }
+    silent = [registers[node_id] for node_id in lists.unfinished]
+    chosen = choose_nodes(names, absent.values(), live, silent)
+    await _refuse_running(connection, chosen)
+
+    told = await run_survey(connection, peers, connection.join_timeout, [node.node_id for node in chosen])
+    if untold := [registers[node_id] for node_id in told.unfinished]:
+        raise GossipError(
+            f"told {len(peers) - len(untold)} of {counted(len(peers), 'node')}, but not {_describe(untold)}, "
+            "where jobs may go on waiting. Those do not answer this machine, or do not consider the nodes "
+            "dead yet; repeat the command, on their hosts if necessary"
+        )
+    for node in chosen:
+        print(printable(f"forgot {node.name} ({node.address}, node {node.node_id.hex()})"))
+    print(f"told {counted(len(peers), 'node')}")
+    still_absent = [
+        AbsentNode.decode(entry, 0.0)
+        for one in told.answers.values()
+        if one.is_waiting
+        for entry in one.absentees
+    ]
+    if still_absent:
+        sys.stdout.flush()
+        print(f"jobs may still wait for {_describe(still_absent)}; see 'gossipgroups jobs'", file=sys.stderr)
+    return 0
+
+
+def _choose_connection(connection: Connection, selector: str | None) -> Connection:
+    source = choose_source(connection, selector)
+    return through(source, connection) if isinstance(source, LocalNode) else source.connection
+
+
+def choose_nodes(
+    names: Iterable[str],
+    listed: Collection[AbsentNode],
+    live: Collection[NodeRegister],
+    silent: Collection[NodeRegister] = (),
+) -> list[AbsentNode]:
+    """Return the absent nodes that `names` select. Raises `GossipError` unless each name selects some.
+
+    `listed` may include suspects, and `silent` are the nodes whose lists are unknown. A live node does not
+    protect an absent one with the same name or host, because it may be its replacement.
+    """
+    live_ids = {node.node_id for node in live}
+    absent = [node for node in listed if node.node_id not in live_ids]
+    listed_ids = {node.node_id for node in listed}
+    chosen: dict[bytes, AbsentNode] = {}
+    for name in names:
+        found = [node for node in absent if _matches(node, name)]
+        namesakes = [node for node in live if _matches(node, name)]
+        if any(node.status is Status.SUSPECT for node in namesakes):
+            raise _refusal(
+                f"{quoted(name)} is a suspect, and may be running. If it is down, it is declared dead "
+                "within seconds; then repeat the command"
+            )
+        if namesakes and (not found or any(node.node_id in listed_ids for node in namesakes)):
+            raise _refusal(f"{quoted(name)} is alive: {_describe(namesakes)}. Stop it instead")
+        if not found:
+            known = f"the absent nodes are {_describe(absent)}" if absent else "no node is absent"
+            unasked = (
+                f", but {name_list(tuple(sorted(n.name for n in silent)))} did not answer" if silent else ""
+            )
+            raise _refusal(
+                f"{quoted(name)} is not the name, id or address of an absent node; {known}{unasked}"
+            )
+        chosen |= {node.node_id: node for node in found}
+    return sorted(chosen.values(), key=lambda node: (node.name, node.node_id))
+
+
+def _matches(node: Named, name: str) -> bool:
+    if name in (node.name, node.node_id.hex(), str(node.address)):
+        return True
+    with suppress(ValueError):
+        return ip_address(name.strip("[]")) == ip_address(node.address.host)
+    return False
+
+
+async def _refuse_running(connection: Connection, nodes: Collection[AbsentNode]) -> None:
+    """Raise `GossipError` if one of the nodes answers. This machine may reach both sides of a partition."""
+    peers = [Peer(node.node_id, node.address) for node in nodes]
+    survey = await run_survey(connection, peers, QUERY_TIMEOUT)
+    if running := [node for node in nodes if node.node_id in survey.running]:
+        raise _refusal(
+            f"{_describe(running)} is cut off from the others, but still answers this machine, and may be "
+            "running its jobs. Stop it, or repair the network"
+        )
+
+
+def _refusal(reason: str) -> GossipError:
+    return GossipError(f"nothing was forgotten: {reason}")
+
+
+def _describe(nodes: Iterable[Named]) -> str:
+    return describe_nodes((node.name, node.address.host) for node in nodes)

@@ -1,0 +1,159 @@
+"""The choice of nodes in `forget`, its survey, and the findings about jobs."""
+
+import os
+import random
+from contextlib import closing
+from dataclasses import replace
+
+import pytest
+import trio
+
+import gossipgroups as gg
+from gossipgroups.cli.check.jobs import diagnose_jobs
+from gossipgroups.cli.forget import choose_nodes
+from gossipgroups.cli.query.remote import exchange
+from gossipgroups.cli.query.survey import Survey
+from gossipgroups.cli.query.votes import Witness
+from gossipgroups.formatting.waits import describe_wait
+from gossipgroups.protocol.ids import Address, Peer
+from gossipgroups.protocol.quorum.absent import AbsentNode
+from gossipgroups.protocol.stats import Votes
+from gossipgroups.protocol.status import Status
+from gossipgroups.protocol.wire.messages import MAX_EXITED
+from gossipgroups.protocol.wire.seal import make_seal
+from tests.cli.test_commands import invoke
+from tests.runtime.test_admin_socket import home  # noqa: F401 - isolates the per-user directory
+from tests.runtime.test_quorum_log import fleet
+from tests.support.nodes import a_node, an_id
+from tests.support.waiting import LIMIT
+
+
+def absent(number, name, host):
+    return AbsentNode(an_id(number), name, Address(host, 7000 + number), frozenset(), 0.0, 1.0)
+
+
+ABSENT = [
+    absent(1, "w", "192.0.2.1"),
+    absent(2, "w", "192.0.2.2"),
+    absent(3, "x", "192.0.2.2"),
+    absent(4, "y", "2001:db8::1"),
+]
+LIVE = [
+    replace(a_node(5), name="w"),
+    replace(a_node(6), name="alive"),
+    replace(a_node(7), name="slow", status=Status.SUSPECT),
+]
+
+
+@pytest.mark.parametrize(
+    ("names", "numbers"),
+    [
+        (["w"], [1, 2]),
+        (["192.0.2.2"], [2, 3]),
+        (["192.0.2.2:7003", an_id(1).hex()], [1, 3]),
+        (["[2001:DB8:0::1]", "y"], [4]),
+    ],
+)
+def test_names_ids_and_addresses_select_only_absent_nodes(names, numbers):
+    assert [node.node_id for node in choose_nodes(names, ABSENT, LIVE)] == list(map(an_id, numbers))
+
+
+@pytest.mark.parametrize(
+    ("name", "reason"),
+    [
+        ("alive", "'alive' is alive"),
+        ("slow", "'slow' is a suspect"),
+        ("z", r"'z' is not .* the absent nodes are 192.0.2.1 \('w'\), 192.0.2.2 \('w', 'x'\)"),
+        ("", "'' is not"),
+    ],
+)
+def test_one_bad_name_refuses_all(name, reason):
+    with pytest.raises(gg.GossipError, match=f"nothing was forgotten: {reason}"):
+        choose_nodes(["x", name], ABSENT, LIVE)
+
+
+def test_a_node_that_only_some_peers_miss_is_alive():
+    with pytest.raises(gg.GossipError, match="'w' is alive"):
+        choose_nodes(["w"], [*ABSENT, absent(5, "w", "192.0.2.5")], LIVE)
+
+
+def test_an_unknown_name_admits_that_some_lists_are_missing():
+    with pytest.raises(gg.GossipError, match="no node is absent, but 'alive' did not answer"):
+        choose_nodes(["z"], [], LIVE, silent=[LIVE[1]])
+
+
+@pytest.mark.parametrize("arguments", [[], ["gossip://192.0.2.1"], ["a", "gossip://", "gossip:///x"]])
+def test_a_missing_name_is_invalid_usage(arguments):
+    assert invoke("forget", *arguments).exit_code == 2
+
+
+@pytest.mark.long
+def test_local_discovery_needs_no_options():
+    with gg.get_coordinator("gossip:///forgetful?preset=local", "one") as one:
+        one.join_group("workers", create=True).get(LIMIT)
+        gg.start_in_one(one, "workers", lambda stop: stop.wait())
+        for name, reason in (("one", "'one' is alive"), ("two", "no node is absent\n")):
+            result = invoke("forget", name)
+            assert (result.exit_code, reason in result.stderr) == (1, True), result.stderr
+        assert len(one.nodes()) == 1
+
+
+@pytest.mark.extended
+async def test_a_survey_reads_and_forgets_more_nodes_than_a_datagram_holds(autojump_clock):
+    lost = [f"b{number}" for number in range(MAX_EXITED + 3)]
+    async with fleet("a", *lost) as (network, nodes):
+        node = nodes["a"].node
+
+        async def ask(exited=()):
+            seal = make_seal("default", None, os.urandom)
+            survey = Survey(seal, random.Random(len(exited)), [Peer(node.node_id, node.address)], exited)
+            with closing(await network.bind(Address("0.0.0.0", 0))) as datagrams, trio.fail_after(60):
+                await exchange(survey, datagrams, survey.ask, lambda: not survey.unfinished)
+            return survey.answers[node.node_id]
+
+        network.crash("b", silent=True)
+        await trio.sleep(120)
+        network.line = replace(network.line, loss=0.3)
+        listed = (await network.run("c", ask)).absentees
+        assert sorted(entry.name.decode() for entry in listed) == sorted(lost)
+        answer = await network.run("c", ask, [entry.node_id for entry in listed])
+        assert (answer.absentees, answer.is_waiting, answer.voters) == ([], 0, 1)
+        await trio.sleep(5)
+        assert nodes["a"].stats()["local_shards"]["running"] == 8
+
+
+def findings(*witnesses):
+    return [(str(finding.level), finding.text) for finding in diagnose_jobs(witnesses)]
+
+
+def worker(name, voters=3, drain_timeout=10.0, **fields):
+    return Witness(
+        name, Votes(has_jobs=True, voters=voters, reached=voters)._replace(**fields), drain_timeout
+    )
+
+
+def test_check_asks_only_a_pair_without_a_timeout_for_a_third_host():
+    [(level, text)] = findings(worker("a", 2), worker("b", 2))
+    assert (level, "only two voting hosts" in text) == ("note", True)
+    for quiet in (
+        worker("a", 1),
+        worker("a", 3),
+        worker("a", 2, doubt_timeout=60),
+        worker("a", 2, has_jobs=False),
+    ):
+        assert findings(quiet) == []
+
+
+def test_check_compares_the_timeouts_of_nodes_with_jobs_only():
+    seed = worker("seed", drain_timeout=1, has_jobs=False)
+    drain, doubt = findings(worker("a"), worker("b", 0, 30, doubt_timeout=0), worker("c"), seed)
+    assert "differ in drain_timeout: 10 s on 'a', 'c'; 30 s on 'b'." in drain[1]
+    assert "differ in doubt_timeout: 0 s on 'b'; forever on 'a', 'c'." in doubt[1]
+
+
+def test_the_description_of_a_large_loss_is_short_and_printable():
+    nodes = tuple((f"\x1b[2J\n{number}", f"10.0.0.{number % 200}") for number in range(5000))
+    text = describe_wait("a\x07", Votes(is_waiting=True, voters=201, reached=1, absent=nodes))
+    assert text.isprintable()
+    assert len(text) < 2000
+    assert "and 192 more hosts" in text
