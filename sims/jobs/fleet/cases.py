@@ -127,7 +127,7 @@ class FleetCase(Case):
     @property
     def config(self) -> Config:
         """Old machines that vanish in a rollout are as many as the new ones, so the wait needs a limit."""
-        config = PRESETS[self.preset]().but(forget_after=self.forget_after)
+        config = super().config.but(forget_after=self.forget_after)
         return config.but(doubt_timeout=DOUBT_PERIODS * config.probe_period) if self.has_vanishing else config
 
     @property

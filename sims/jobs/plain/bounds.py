@@ -56,7 +56,15 @@ def held(case: Case, work: Work) -> float:
     The time starts again when the others regain a majority. A majority lease has its `promise` instead.
     """
     config = case.config
-    return 0.0 if work.majority else LEASE_PERIODS * config.probe_period + config.drain_timeout
+    if work.majority or config.doubt_timeout == 0:
+        return 0.0
+    return LEASE_PERIODS * config.probe_period + config.drain_timeout
+
+
+def may_die(case: Case) -> int:
+    """The number of members that can be declared dead without an exit. A busy one has `busy_timeout`."""
+    silent = (fault for fault in case.faults if fault.kind in SILENT)
+    return len({one.host for one in silent if one.kind != "busy" or one.duration > case.config.busy_timeout})
 
 
 def unnoticed(case: Case, kind: str) -> float:
@@ -69,7 +77,7 @@ def unnoticed(case: Case, kind: str) -> float:
 def idle(case: Case, work: Work) -> float:
     """How long a healthy shard may have no run: one handover, and a wasted one for each faulty member."""
     wasted = faulty(case) * (handover(case) + promise(work))
-    return handover(case) + wasted + faulty(case, SILENT) * (detection(case) + held(case, work))
+    return handover(case) + wasted + faulty(case, SILENT) * detection(case) + may_die(case) * held(case, work)
 
 
 def reunion(case: Case) -> float:

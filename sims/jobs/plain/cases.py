@@ -104,12 +104,14 @@ class Case(Replayable):
     seed: int = 0
     hosted: dict[str, int] | None = None
     """How many members each host's process also hosts in the group. They must not affect the jobs."""
+    doubt_timeout: float | None = field(default=None, kw_only=True)
+    """With 0, both sides of a partition run the jobs, and the rules for conflicts must end that."""
     past: Past = field(default=NO_PAST, kw_only=True)
     """What the first processes live through before they join the group. Its residents are the `slots`."""
 
     @property
     def config(self) -> Config:
-        return PRESETS[self.preset]()
+        return PRESETS[self.preset]().but(doubt_timeout=self.doubt_timeout)
 
     @property
     def slots(self) -> str:
@@ -187,6 +189,8 @@ def draw(
     hosting = Random(f"{seed} hosted")  # separate, so that a seed keeps its other choices
     if hosting.random() < 0.3:
         case = replace(case, hosted={host: hosting.choice([1, 4, 20]) for host in victims})
+    if case.kinds & SILENT and Random(f"{seed} doubt").random() < 0.25:
+        case = replace(case, doubt_timeout=0)
     case = case.with_drawn_past()
     if scenario == "none":
         return replace(case, watch=15.0)

@@ -79,7 +79,7 @@ def outages(cluster: Cluster, work: Work) -> list[Interval]:
     intervals = []
     for start, end in pairwise(times):
         active = [one for one in cluster.episodes if one.began <= start < one.ended]
-        lacks_votes = not work.majority and _lacks_majority(cluster.case, active)
+        lacks_votes = bounds.held(cluster.case, work) > 0 and _lacks_majority(cluster.case, active)
         if lacks_votes or not cluster.can_run(work, {one.host for one in active}):
             intervals.append((start, end))
     return intervals
@@ -173,7 +173,10 @@ def _may_overlap(cluster: Cluster, old: JobRun, new: JobRun) -> bool:
         return True
     missed_old = old.member.name not in new.alive
     missed_new = new.member.born <= old.started and new.member.name not in old.alive
-    is_excepted = _was_frozen(cluster, old, new) or _ended_tie(cluster, old, new)
+    if case.doubt_timeout == 0:
+        is_excepted = bool(case.kinds & SILENT)
+    else:
+        is_excepted = _was_frozen(cluster, old, new) or _ended_tie(cluster, old, new)
     return is_excepted and (missed_old or missed_new)
 
 

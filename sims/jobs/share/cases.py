@@ -101,6 +101,7 @@ def draw(seed: int, *, has_majority: bool = False) -> ShareCase:
         weights=base.weights,
         limits=base.limits,
         hosted=base.hosted,
+        doubt_timeout=base.doubt_timeout,
         clock_offsets=None if may_forget else base.clock_offsets,
         seed=seed,
         load=seconds(0, 0.5, 2, 2, 6),

@@ -30,12 +30,14 @@ CASES = {
         (Work(shards=9),),
         (Fault("isolate", "b", down=12, at=0.5),),
         drains=(Drain("c", 25), Drain("a", 3, at=7)),
+        doubt_timeout=0,
     ),
     "successors drain beyond a cut": ShareCase(
         "abc",
         (Work(shards=9),),
         (Fault("isolate", "b", down=35, at=0.5),),
         drains=(Drain("a", 60, at=7), Drain("c", 60, at=7)),
+        doubt_timeout=0,
     ),
 }
 MUTATIONS = {
