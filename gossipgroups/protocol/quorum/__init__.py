@@ -8,7 +8,8 @@ each host of a live or absent node has one vote.
 - It starts runs only with more than half, and an absent worker's claims stay in force until that worker's
   lease and cleanup have ended (`electorate.py`). Two sides of a partition therefore never do one each.
 - A process that has exited neither votes nor holds claims (`exits.py`).
-- A new process takes over its peers' list of absent nodes (`inquiries.py`).
+- A new process takes over its peers' list of absent nodes (`inquiries.py`), or waits for its seeds if it
+  has no peers (`silent_seeds.py`).
 
 `role.py` says which nodes apply these rules, `witness.py` connects them, and
 `jobs/rules/takeover.py` applies the result to shards.

@@ -13,7 +13,7 @@ from gossipgroups.config import Config
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.quorum.absent import AbsentNode
 from gossipgroups.protocol.quorum.exits import Exits
-from gossipgroups.protocol.quorum.lease import LEASE_PERIODS
+from gossipgroups.protocol.quorum.lease import LEASE_PERIODS, Hosts
 from gossipgroups.protocol.quorum.standing import Absence, Tally
 from gossipgroups.protocol.quorum.workers import Workers
 from gossipgroups.protocol.state import State
@@ -61,6 +61,22 @@ class Electorate:
     def present(self) -> list[NodeId]:
         """Return the live nodes, except those whose exit the failure detector has yet to find."""
         return [node_id for node_id in self._state.live.ids if node_id not in self._exits]
+
+    def peers(self) -> list[NodeId]:
+        """Return the other present nodes, workers first. They follow this node's id, to spread the load."""
+        present = self.present()
+        position = present.index(self._state.me)
+        ring = present[position + 1 :] + present[:position]
+        return sorted(ring, key=lambda node_id: node_id not in self._workers.ids)
+
+    def other_hosts(self) -> Hosts:
+        """Return the peers on other hosts, with those first that are the most likely to answer."""
+        nodes, suspects = self._state.replica.nodes, self._state.live.suspects
+        hosts: dict[str, list[NodeId]] = {}
+        for node_id in sorted(self.peers(), key=suspects.__contains__):
+            hosts.setdefault(nodes[node_id].address.host, []).append(node_id)
+        hosts.pop(self._state.own.address.host, None)
+        return hosts
 
     def silent(self) -> set[NodeId]:
         """Return the suspects that may be on the other side of a partition."""

@@ -11,7 +11,7 @@ suspicions. Otherwise the node pings the voters.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from math import inf
 
 from gossipgroups.protocol.ids import NodeId
@@ -103,7 +103,7 @@ class Lease:
         """Drop a node that is no longer live."""
         self._acked_at.pop(node_id, None)
 
-    def step(self, tally: Tally, hosts: Hosts, workers: Collection[NodeId] | None, now: float) -> None:
+    def step(self, tally: Tally, hosts: Hosts, workers: set[NodeId] | None, now: float) -> None:
         """Renew the lease from the acks so far, and ping voters if it is due.
 
         `workers` is `None` if one of them is absent. The nodes in `hosts` are in order of preference.
@@ -111,11 +111,8 @@ class Lease:
         if not self._needs_acks:
             self._renew(now)
         heard_at = {host: self._latest_ack(node_ids) for host, node_ids in hosts.items()}
-        needed = (tally.voters + 1) // 2 - 1
-        """Half of the voters, without this node's own host."""
-        working = (
-            None if workers is None else [h for h, ids in hosts.items() if any(i in workers for i in ids)]
-        )
+        needed = (tally.voters + 1) // 2 - 1  # half of the voters, without this node's own host
+        working = None if workers is None else [host for host in hosts if not workers.isdisjoint(hosts[host])]
         self._needs_acks = needed > 0 and working != []
         self._trusts_streak = tally.voters - tally.reached < MAX_SILENT_SHARE * tally.voters
         if not self._needs_acks:

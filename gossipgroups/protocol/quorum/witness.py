@@ -6,7 +6,7 @@ from collections.abc import Callable
 from math import inf
 
 from gossipgroups.config import Config
-from gossipgroups.protocol.ids import Address, NodeId, Peer
+from gossipgroups.protocol.ids import NodeId, Peer
 from gossipgroups.protocol.joining.seeds import SeedList
 from gossipgroups.protocol.quorum.absent import ANY_JOB, pack_tags
 from gossipgroups.protocol.quorum.answers import empty_answer, with_page
@@ -14,6 +14,7 @@ from gossipgroups.protocol.quorum.electorate import Electorate
 from gossipgroups.protocol.quorum.exits import Exits
 from gossipgroups.protocol.quorum.inquiries import Inquiries
 from gossipgroups.protocol.quorum.lease import Lease
+from gossipgroups.protocol.quorum.silent_seeds import SilentSeeds
 from gossipgroups.protocol.quorum.standing import QuorumReport, Standing, Tally
 from gossipgroups.protocol.quorum.workers import Workers
 from gossipgroups.protocol.registers import MembershipRegister, NodeRegister, Register
@@ -25,8 +26,6 @@ from gossipgroups.protocol.swim.probe import Probe, Purpose
 from gossipgroups.protocol.wire.messages import MAX_EXITED, MAX_TAGS, Absent
 from gossipgroups.protocol.wire.outbox import Outbox
 
-SEED_WAIT = 60.0
-"""Seconds for which a new node that has met no other host waits for two or more silent seeds."""
 SEED_MEMORY = 600.0
 """Seconds for which a loss counts if no node with jobs has seen it. A fleet may have been switched off."""
 
@@ -57,8 +56,7 @@ class Witness:
         self._inquiries = Inquiries(
             state, self._electorate, self._workers, self.exits, outbox, detector.prober.ack_timeout, config
         )
-        doubt_timeout = inf if config.doubt_timeout is None else config.doubt_timeout
-        self._awaits_seeds_until = started_at + min(SEED_WAIT, doubt_timeout)
+        self._silent_seeds = SilentSeeds(seeds, config, started_at)
         self._memory = SEED_MEMORY
         """For how long the losses that this node sees can count."""
         self._live = set(state.live.ids)
@@ -155,17 +153,21 @@ class Witness:
         while electorate.retire(tally, now):
             tally = self._count(now)
         self._contact_peers(tally, now)
+        self._silent_seeds.step(tally, now)
+        self._publish(tally, now)
+        timers = self.exits.deadline, self._inquiries.deadline, self._silent_seeds.deadline
+        self._stepped_at, self._deadline = now, min(electorate.next_change(tally, now), *timers)
 
+    def _publish(self, tally: Tally, now: float) -> None:
+        electorate = self._electorate
         has_lease, holders = self._lease.is_valid(now), electorate.holders(now)
-        silent_seeds = self._awaited_seeds(tally, now)
         # In a tie, each side may hand over its own shards, once it knows which workers are on the other.
-        is_settled_tie = 2 * tally.reached == tally.voters and electorate.silent().isdisjoint(
-            self._workers.ids
-        )
+        has_silent_worker = not electorate.silent().isdisjoint(self._workers.ids)
+        is_settled_tie = 2 * tally.reached == tally.voters and not has_silent_worker
         standing = Standing(
             may_keep=has_lease,
             may_start=has_lease and (tally.has_majority or is_settled_tie),
-            is_informed=self._inquiries.is_informed and not silent_seeds,
+            is_informed=self._inquiries.is_informed and not self._silent_seeds.awaited,
             holders={node_id: node.claims for node_id, node in holders.items()},
         )
         if standing != self.standing:
@@ -176,16 +178,10 @@ class Witness:
             tally=tally,
             has_lease=has_lease,
             is_waiting=held_until == inf or not has_lease,
-            silent_seeds=silent_seeds,
+            silent_seeds=self._silent_seeds.awaited,
             held_until=held_until,
             timed_out=electorate.timed_out,
         )
-        self._stepped_at = now
-        self._deadline = min(
-            electorate.next_change(tally, now), self.exits.deadline, self._inquiries.deadline
-        )
-        if silent_seeds:  # a closed port or a new list of seeds also ends the wait
-            self._deadline = min(self._deadline, self._awaits_seeds_until, now + self._config.probe_period)
 
     def _follow_live_set(self, now: float) -> None:
         live, nodes = self._state.live, self._state.replica.nodes
@@ -210,47 +206,21 @@ class Witness:
         tally = self._electorate.count()
         if self._workers.groups:
             misses_worker = any(one.is_worker for one in tally.absent)
-            self._lease.step(tally, self._other_hosts(), None if misses_worker else self._workers.ids, now)
+            workers = None if misses_worker else self._workers.ids
+            self._lease.step(tally, self._electorate.other_hosts(), workers, now)
         self._electorate.follow_majority(tally, self._lease.is_valid(now), now)
         return tally
 
-    def _other_hosts(self) -> dict[str, list[NodeId]]:
-        """Return the live nodes by host, with those first that are the most likely to answer."""
-        nodes, suspects = self._state.replica.nodes, self._state.live.suspects
-        hosts: dict[str, list[NodeId]] = {}
-        for node_id in sorted(self._peers(), key=suspects.__contains__):
-            hosts.setdefault(nodes[node_id].address.host, []).append(node_id)
-        hosts.pop(self._state.own.address.host, None)
-        return hosts
-
-    def _peers(self) -> list[NodeId]:
-        """Return the other nodes, workers first. They follow this node's id, which spreads the load."""
-        present = self._electorate.present()
-        position = present.index(self._state.me)
-        ring = present[position + 1 :] + present[:position]
-        return sorted(ring, key=lambda node_id: node_id not in self._workers.ids)
-
     def _contact_peers(self, tally: Tally, now: float) -> None:
         nodes, own = self._state.replica.nodes, self._state.own
-        peers = self._peers()
+        peers = self._electorate.peers()
         if own.listener is not None:  # a process that cannot accept connections makes none
-            doubtful = [node_id for node_id in self._state.live.ids if node_id in self.exits]
-            others = (nodes[node_id] for node_id in (*peers, *doubtful))
-            self.exits.watch(
-                (one for one in others if one.listener != own.listener), self._electorate.absent, now
-            )
+            # These come last. A new connection would show that they have not exited after all.
+            exited = [node_id for node_id in self._state.live.ids if node_id in self.exits]
+            watched = (nodes[one] for one in (*peers, *exited) if nodes[one].listener != own.listener)
+            self.exits.watch(watched, self._electorate.absent, now)
         healthy = [node_id for node_id in peers if node_id not in self._state.live.suspects]
         self._inquiries.step(healthy, self._seeds.live_nodes(), tally.has_majority, now)
-
-    def _awaited_seeds(self, tally: Tally, now: float) -> tuple[Address, ...]:
-        """Return the silent seeds, if so many are silent that this new node is probably cut off."""
-        if tally.reached > 1:
-            self._awaits_seeds_until = -inf
-        if now >= self._awaits_seeds_until:
-            return ()
-        seeds, own_host = self._seeds, self._state.own.address.host
-        silent = tuple(seed for seed in seeds.usable if seed.host != own_host and not seeds.is_found(seed))
-        return silent if len({seed.host for seed in silent}) > 1 else ()
 
     def _ping(self, node_id: NodeId, now: float) -> None:
         # A probe of a predecessor would declare it dead, and so change the live set during a step.

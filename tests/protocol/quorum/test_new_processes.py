@@ -5,6 +5,7 @@ import trio
 
 from gossipgroups import run_in_one
 from gossipgroups.protocol.quorum import witness
+from gossipgroups.protocol.quorum.silent_seeds import SEED_WAIT
 from sims.overlaps.fleet import SINGLE, UNITS, named, play
 
 pytestmark = pytest.mark.long
@@ -39,7 +40,7 @@ def test_local_seed_informs_the_only_worker_of_a_host_that_is_cut_off(restarts):
             await fleet.stop(name)
             fleet.start(name, "s0")
             await trio.sleep(15)
-        await trio.sleep(witness.SEED_WAIT + 10)
+        await trio.sleep(SEED_WAIT + 10)
         assert "w0" in fleet.coordinators["w0"].get_members("workers"), "it has started"
         return fleet.figures().twice, set(fleet.running().values())
 
@@ -84,12 +85,12 @@ def test_seed_that_is_cut_off_waits_for_the_other_seeds_for_a_minute():
     async def scene(fleet):
         fleet.network.partition(["w0"])
         fleet.start("w0")
-        await trio.sleep(witness.SEED_WAIT + 10)
+        await trio.sleep(SEED_WAIT + 10)
         return fleet.figures()
 
     figures = play(scene, [], named("w", 3))
     assert not figures.is_stuck
-    assert figures.idle >= witness.SEED_WAIT
+    assert figures.idle >= SEED_WAIT
 
 
 def test_seed_forgets_a_fleet_that_was_switched_off(monkeypatch):
