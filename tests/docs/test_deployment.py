@@ -37,10 +37,8 @@ def client_url(text):
     ],
 )
 def test_url_for_long_pauses_survives_an_outage_that_evicts_by_default(without, outage, evicts):
-    url = (
-        sample("configuration.md", "suspicion_multiplier=10").code.strip()
+    url = sample("configuration.md", "suspicion_multiplier=10").code.strip()
     url = url.replace("?", "?bind=0.0.0.0:7946&")
-    )
     for option in without:
         url = re.sub(rf"&{option}=\w+", "", url)
     hosts, reasons = ("seed-1", "seed-2", "a", "b", "c"), set()

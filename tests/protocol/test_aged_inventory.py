@@ -147,7 +147,7 @@ EXEMPT = {
         delayed_updates.MAX_DEFERRED_BATCHES gate.MAX_HOLD gate.MAX_HOLD_ROUND_TRIPS schedule.MAX_BATCH_DELAY
         schedule.MAX_EARLIER_BATCHES polls.MAX_RETRY_FACTOR seed_rounds.MAX_JOIN_BACKOFF node.MAX_LAG
         connections.MAX_BACKOFF connectivity.MAX_SILENCE_FRACTION order.MAX_RATE routing.MAX_RETRY_DELAY
-        routing.MAX_REPEAT_DELAY joining.MAX_REMINDER lease.MAX_SILENT_SHARE
+        routing.MAX_REPEAT_DELAY joining.MAX_REMINDER runner.MAX_JOIN_EXTENSION lease.MAX_SILENT_SHARE
     """,
     "It bounds the steps of one start, stop, round or query": """
         catch_up.MAX_CATCH_UP_ROUNDS download.MAX_SOURCES greetings.MAX_ASKED_SEEDS seed_wait.MAX_HOPS
