@@ -2,10 +2,12 @@
 
 The owner *announces* the return: it keeps its claim, with `has_returned`, until the other callers have seen
 it. Its own call ends only then, so that its process may exit at once. A waiting call ends when it sees a
-peer's claim change to `has_returned`.
+peer's claim show a new return.
 
-Nothing is remembered afterwards. A later call runs the job again, because it may come from a new revision,
-whose migration must not be skipped.
+A later call runs the job again, because it may come from a new revision, whose migration must not be skipped.
+Loops that are out of step would then each run it. So an owner whose own calls come after even pauses
+*reserves* the job: it keeps that claim until its next call is overdue. The other loops wait, and return with
+its next run. Calls on demand have uneven pauses, and so rarely make anybody wait.
 """
 
 from __future__ import annotations
@@ -19,6 +21,17 @@ READING_TIME = 1.0
 """Seconds for which a converged announcement stays, because a node may pace its steps."""
 MAX_ANNOUNCEMENT = 10.0
 """Seconds after which an announcement ends even if it has not converged."""
+MAX_SPREADS = {2: 1.25, 3: 1.5, 4: 2.0, 5: 2.5, 6: 3.0}
+"""By the number of known pauses, the highest ratio of a loop's longest to its shortest.
+
+Calls at random times pass with a chance of 11% for two pauses, and of 2 to 4% for more.
+"""
+EXACT_SPREAD = 1.1
+"""The same ratio for the last three pauses of a loop without jitter."""
+SCHEDULING_NOISE = 0.25
+"""Seconds by which a busy process may be late to call."""
+RESERVED_PAUSES = 1.25
+"""A reservation's length, in longest pauses. If it is too short, a waiting loop merely takes over."""
 
 
 class Announcement:
@@ -42,12 +55,51 @@ class ReturnWatch:
     """Detects the returns that happen while this node's calls wait."""
 
     def __init__(self) -> None:
-        self._unfinished: set[NodeId] = set()
-        """The peers that were seen before they announced a return."""
+        self._first_seen: dict[NodeId, int | None] = {}
+        """For each peer, the return that it showed when first seen, for as long as it shows that one."""
 
     def sees_return(self, others: Collection[Participant]) -> bool:
         """Read the current claims, and return whether one announces a return that the calls waited for."""
-        returned = {other.node_id for other in others if other.claim.has_returned}
-        earlier = returned - self._unfinished
-        self._unfinished = {other.node_id for other in others} - earlier
-        return returned != earlier
+        shown = {one.node_id: one.claim.last_return if one.claim.has_returned else None for one in others}
+        self._first_seen = {
+            node_id: value if self._first_seen.get(node_id, value) == value else None
+            for node_id, value in shown.items()
+        }
+        return shown != self._first_seen
+
+
+class Pauses:
+    """The latest times between the return of a job's calls on this node and its next call."""
+
+    __slots__ = ("_pauses", "_returned_at")
+
+    def __init__(self) -> None:
+        self._pauses: tuple[float, ...] = ()
+        self._returned_at: float | None = None
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether no call has returned yet."""
+        return self._returned_at is None and not self._pauses
+
+    def note_return(self, now: float) -> None:
+        """Begin a pause, whichever node ran the job."""
+        self._returned_at = now
+
+    def note_call(self, now: float) -> None:
+        """End the pause, if the previous call returned."""
+        if self._returned_at is not None:
+            self._pauses = (*self._pauses, now - self._returned_at)[-max(MAX_SPREADS) :]
+            self._returned_at = None
+
+    @property
+    def reservation(self) -> float:
+        """Seconds within which a loop will call again, or 0 if the calls do not look like a loop."""
+        count = len(self._pauses)
+        if count < min(MAX_SPREADS):
+            return 0.0
+        # The second test recognises a loop soon after a delay, or a change of its period.
+        for pauses, spread in (self._pauses, MAX_SPREADS[count]), (self._pauses[-3:], EXACT_SPREAD):
+            if max(pauses) <= spread * min(pauses) + SCHEDULING_NOISE:
+                return RESERVED_PAUSES * max(pauses) + SCHEDULING_NOISE
+        return 0.0
