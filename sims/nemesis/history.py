@@ -121,6 +121,10 @@ class Process:
     def reads_before(self, time: float) -> list[Line]:
         return self.reads[: bisect_left(self.reads, time, key=attrgetter("time"))]
 
+    def alive_at(self, time: float) -> set[str]:
+        """Return the nodes that its last reading before a time shows as alive, or else its first reading."""
+        return {node for read in self.reads_before(time)[-1:] or self.reads[:1] for node in read.alive}
+
     def events_about(self, other: Process, until: float) -> list[Line]:
         """Return its events about another process's node."""
         events = self._node_events.get(other.node, Lines([]))["event"] if other.node else []

@@ -15,7 +15,7 @@ from click.testing import CliRunner
 
 from sims.nemesis.__main__ import main
 from sims.nemesis.bugs import BUGS, OutdatedBug
-from sims.nemesis.checks import CHECKS, membership
+from sims.nemesis.checks import CHECKS, membership, quorum
 from sims.nemesis.checks.membership import DELETED, JOINED, LEFT
 from sims.nemesis.cluster import Libraries, missing_requirement
 from sims.nemesis.faults import FAULTS
@@ -332,6 +332,26 @@ def test_lost_owner_must_have_time_for_its_cleanup(ended, holds):
 
 def test_old_workers_excuse_no_idle_shard():
     assert judge(BREACHES["takeovers"], mixed).outcome is Outcome.VIOLATED
+
+
+@pytest.mark.parametrize(("reached", "holds"), [("bc", True), ("b", False)])
+def test_new_host_excuses_an_overlap_only_with_a_side_that_has_half(reached, holds):
+    def edit(script):
+        script.add(9, NEMESIS, "start", process="x", name="x", api="threads", is_old=False)
+        script.add(9, "x", "started", node="x")
+        script.add(35, NEMESIS, "SIGKILL", process="x")
+        script.fault(8, 35, "partition")
+        for time in range(10, 32):
+            script.edit(time, "a", "read", alive=["a", "x"])
+            script.edit(time, "b", "read", alive=list(reached))
+        # "c" has stopped, so "a" and "x" are a majority. "y" keeps "b" alone from having half.
+        script.add(0, NEMESIS, "start", process="y", name="y", api="threads", is_old=False)
+        script.add(0, "y", "started", node="y")
+        script.add(35, NEMESIS, "SIGKILL", process="y")
+        script.edit(2, "b", "read", alive=list("abcy"))
+        script.run(5, 31, "b")
+
+    assert (quorum.runs_once not in judge(edit).violations) == holds
 
 
 def test_earlier_pause_excuses_no_overlap():

@@ -72,8 +72,8 @@ def _is_excepted(history: History, first: Run, second: Run) -> bool:
     runs = history.by_part[second.job, second.part]
     return (
         any(run.process in blind and run.began <= second.began for run in runs)
-        or _has_new_hosts(history, first.process, second.process, second.began)
-        or _has_new_hosts(history, second.process, first.process, second.began)
+        or _has_new_hosts(history, first.process, second)
+        or _has_new_hosts(history, second.process, first)
         or _mistook_rejection(history, first, second)
     )
 
@@ -104,15 +104,21 @@ def _blind_processes(history: History, time: float) -> list[Process]:
     return blind
 
 
-def _has_new_hosts(history: History, keeper: Process, taker: Process, time: float) -> bool:
-    """Return whether one process had half of the hosts that it knew, while the other counted further ones."""
-    began = time - LEASE - DRAIN_TIMEOUT
+def _has_new_hosts(history: History, keeper: Process, run: Run) -> bool:
+    """Return whether a run began on a majority with a host that another side, of half, did not count."""
+    taker, time = run.process, run.began
+    taking, keeping = taker.alive_at(time), keeper.alive_at(time)
+    added = [
+        one
+        for one in history.processes[history.settings.workers :]
+        if one.node in taking - keeping and keeper.first_saw(one) >= time - LEASE - DRAIN_TIMEOUT
+    ]
     up = [one for one in history.processes if one.start.time < time < one.stopping]
-    known = [one for one in up if one is keeper or keeper.first_saw(one) < began]
-    added = [one for one in history.processes if began < one.ended and keeper.first_saw(one) >= began]
-    has_added = any(one is not keeper and (one is taker or taker.first_saw(one) < time) for one in added)
-    reached = {node for read in keeper.reads_after(time - DRAIN_TIMEOUT - SLACK)[:1] for node in read.alive}
-    return has_added and 2 * len(reached) >= len(known)
+    taker_knew = sum(taker.first_saw(one) <= time for one in up)
+    keeper_knew = sum(keeper.first_saw(one) <= time for one in up if one not in added)
+    # A lease that lasts into the time for its cleanup rests on earlier answers.
+    answered = max(keeping, keeper.alive_at(time - DRAIN_TIMEOUT - SLACK), key=len)
+    return bool(added) and 2 * len(taking) > taker_knew and 2 * len(answered) >= keeper_knew
 
 
 def _mistook_rejection(history: History, first: Run, second: Run) -> bool:
