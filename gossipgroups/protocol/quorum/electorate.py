@@ -14,7 +14,7 @@ from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.quorum.absent import AbsentNode
 from gossipgroups.protocol.quorum.exits import Exits
 from gossipgroups.protocol.quorum.lease import LEASE_PERIODS, Hosts
-from gossipgroups.protocol.quorum.standing import Absence, Tally
+from gossipgroups.protocol.quorum.standing import Absence, ClaimRecords, Tally
 from gossipgroups.protocol.quorum.workers import Workers
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.status import Status
@@ -142,6 +142,12 @@ class Electorate:
             for node_id, node in self.absent.items()
             if node.works_in(self._workers.tags) and now < node.outvoted_at + self.hold_time
         }
+
+    def claims_in_force(self, now: float) -> dict[NodeId, ClaimRecords | None]:
+        """Return the claims of every absent worker. Those that have ended can return with a tie."""
+        holders = self.holders(now)
+        workers = (node for node in self.absent.values() if node.works_in(self._workers.tags))
+        return {node.node_id: node.claims if node.node_id in holders else {} for node in workers}
 
     def next_change(self, tally: Tally, now: float) -> float:
         """Return when the next claims or votes end."""

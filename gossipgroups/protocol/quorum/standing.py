@@ -23,7 +23,7 @@ class Standing(NamedTuple):
     is_informed: bool = True
     """Whether it knows enough of the cluster to make its first claims."""
     holders: Mapping[NodeId, ClaimRecords | None] = MappingProxyType({})
-    """The absent workers that may still run jobs, with their last claims, or `None` if those are unknown."""
+    """The absent workers, with the claims that are still in force, or `None` if those are unknown."""
 
 
 class Absence(NamedTuple):

@@ -168,7 +168,7 @@ class Witness:
             may_keep=has_lease,
             may_start=has_lease and (tally.has_majority or is_settled_tie),
             is_informed=self._inquiries.is_informed and not self._silent_seeds.awaited,
-            holders={node_id: node.claims for node_id, node in holders.items()},
+            holders=electorate.claims_in_force(now),
         )
         if standing != self.standing:
             self.standing = standing

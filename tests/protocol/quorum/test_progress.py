@@ -143,3 +143,20 @@ def test_workers_are_watched_before_callers_and_old_exits_are_dropped(monkeypatc
         return fleet.figures().idle
 
     assert play(scene, [*named("w", 3), *named("caller", 6)]) < DETECTION
+
+
+@long
+@pytest.mark.parametrize("delay", [10, 35, 70])
+def test_restart_after_the_loss_of_a_third_machine_idles_no_further_shard(delay):
+    async def scene(fleet):
+        fleet.power_off("w2")
+        await trio.sleep(delay)
+        before = fleet.running().keys()
+        await fleet.stop("w1")
+        await trio.sleep(1)
+        assert fleet.running().keys() == before
+        fleet.start("w1")
+        await trio.sleep(6)
+        assert fleet.running().keys() == before
+
+    play(scene, named("w", 3), ["w0"])
