@@ -8,10 +8,12 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
 
+import gossipgroups
 from gossipgroups.testing import Crash, Partition, Schedule, Start, Step, Stop, Wait
 from tests.docs.test_pages import ROOT, blocks_of
 from tests.docs.test_readme import terminal
@@ -19,6 +21,7 @@ from tests.support.waiting import LIMIT, wait_until
 
 (PROGRAM,) = (block.code for block in blocks_of(ROOT / "docs" / "jobs.md") if "# nightly.py" in block.code)
 HOSTS = ("alpha", "beta")
+IMPATIENT = gossipgroups.Config(doubt_timeout=0)
 FIRST_RUN = datetime(2023, 11, 15, 3, tzinfo=UTC)
 """The first 03:00 after the start of virtual time."""
 
@@ -99,7 +102,7 @@ def test_clock_that_is_days_ahead_runs_those_nights_early_and_once(load):
     assert runs == ["2023-11-15", "2023-11-16"]
 
 
-def test_two_owners_in_a_partition_run_a_night_once(load):
+def test_two_owners_in_a_partition_run_a_night_once(load, monkeypatch):
     runs, pollers = [], set()
     nightly = load(lambda database, day: runs.append(day))
     names = nightly.main.__globals__
@@ -110,6 +113,9 @@ def test_two_owners_in_a_partition_run_a_night_once(load):
         nightly.run_if_due()
 
     names["run_if_due"] = run_if_due
+    monkeypatch.setattr(
+        gossipgroups, "get_coordinator", partial(gossipgroups.get_coordinator, config=IMPATIENT)
+    )
     steps = Partition({"alpha"}), Wait(40), SetClocks(-1), Wait(12)
     Schedule(HOSTS, steps).play(lambda host: nightly.main(), backend="asyncio", within=1)
     assert (len(pollers), runs) == (2, ["2023-11-15"])

@@ -304,11 +304,11 @@ def callback_race(schedule, buggy):
     schedule.play(monitor, backend="threads", within=10)
 
 
-def _play_single_job(schedule, job, final):
+def _play_single_job(schedule, job, final, url=URL):
     async def program(host):
-        async with get_coordinator(URL, host) as coordinator:
+        async with get_coordinator(url, host) as coordinator:
             await coordinator.join_group(GROUP, create=True)
-            await run_in_one(coordinator, GROUP, job, retry=True)
+            await run_in_one(coordinator, GROUP, job)
 
     schedule.play(program, backend="asyncio", final=final, within=5)
 
@@ -335,7 +335,7 @@ def lost_update(schedule, buggy):
 
 
 def missing_fence(schedule, buggy):
-    """A job numbers invoices. The bug lets the store accept the write of an owner that was replaced."""
+    """A job with quick takeovers numbers invoices. The bug lets the store accept a replaced owner's write."""
     invoices, highest = [], 0
 
     def check_token():
@@ -356,7 +356,7 @@ def missing_fence(schedule, buggy):
     def numbers_are_unique(up):
         return 0 < len(invoices) == len(set(invoices))
 
-    _play_single_job(schedule, issue, numbers_are_unique)
+    _play_single_job(schedule, issue, numbers_are_unique, f"{URL}&doubt_timeout=0")
 
 
 def late_watch(schedule, buggy):

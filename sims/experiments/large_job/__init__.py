@@ -98,7 +98,7 @@ def plot(rows: Sequence[Row], figure: Figure) -> str:
 EXPERIMENT = Experiment(
     name="large_job",
     title="A job in a large cluster",
-    source="goal: no overlap, and no shard idle for over 5.2 s, or 12.2 s after a lost machine",
+    source="goal: no overlap, and no shard idle for over 5.2 s, or 34.2 s after a lost machine",
     cases=cases,
     run=run,
     tables=tables,

@@ -29,6 +29,7 @@ class Pods:
         self.runs = Runs()
         self.raises = lambda _name, _shard: False
         """Decides whether a shard raises at its start on the pod with this name."""
+        self.config = gg.Config()
         self._cluster = cluster
         self._all = []
 
@@ -53,7 +54,7 @@ class Pods:
             await run(coordinator, "g", count, serve, **options)
             pod.exited = now()
 
-        self._cluster.launch(pod.name, work, seeds=["service"])
+        self._cluster.launch(pod.name, work, seeds=["service"], config=self.config)
         await joined.wait()
         return pod
 

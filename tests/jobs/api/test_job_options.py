@@ -54,7 +54,7 @@ async def test_even_split_under_min_members_is_told_to_check_the_network(cluster
         await cluster.start(host, partial(cluster.one, min_members=2), wait=4)
     cluster.network.partition({"a"})
     await trio.sleep(40)
-    assert count_containing(warnings_in(caplog), "callers are left; check the network") == 2
+    assert count_containing(warnings_in(caplog), "callers are reachable; check the network") == 2
 
 
 @pytest.mark.long

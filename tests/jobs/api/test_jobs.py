@@ -262,8 +262,12 @@ async def test_recent_cancellation_extends_a_lease_once(cluster, autojump_clock,
         else:
             await asyncio.wait_for(cluster.one(coordinator, cleanup=100), 4)
 
+    async def call_second(coordinator):
+        await cluster.sleep(0.5)
+        await cluster.one(coordinator)
+
     await cluster.start("a", body, lease=lease, wait=3)
-    await cluster.start("b", cluster.one, wait=expiry - 4)
+    await cluster.start("b", call_second, wait=expiry - 4)
     assert cluster.starts == ["a"]
     await trio.sleep(2)
     assert cluster.starts == ["a", "b"]

@@ -148,9 +148,9 @@ async def test_keys_recover_from_the_higher_tokens_of_an_isolated_member(cluster
 
     keys, highest, writers, rejected = gg.KeySet(range(12), count=3), {}, {}, []
     for host in HOSTS:
-        await cluster.start(host, call(cluster, keys, write), wait=3)
+        await cluster.start(host, call(cluster, keys, write), wait=3, config=gg.Config(doubt_timeout=0))
     cluster.network.partition({"a"})
-    await trio.sleep(40)  # it waits before it takes over
+    await trio.sleep(40)
     cluster.network.crash("a")  # so the others never see its tokens
     await trio.sleep(20)
     assert rejected

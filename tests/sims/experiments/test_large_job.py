@@ -24,9 +24,9 @@ def test_small_job_meets_the_goal() -> None:
     assert row["overlaps"] == 0
     assert 0 < row["move p50, s"] <= row["move max, s"] < 5.2
     assert 0 < row["kill p50, s"] <= row["kill max, s"] < 5.2
-    assert gossipgroups.Config.lan().silent_timeout < row["lost machine p50, s"] < 12.2
+    assert gossipgroups.Config.lan().silent_timeout < row["lost machine p50, s"] < 34.2
     assert 0 < row["first balanced, s"] < 10
-    assert 0 <= row["balanced again, s"] < 12.2
+    assert 0 <= row["balanced again, s"] < 34.2
     assert row["CPU, ms/s"] > 0
     assert large_job.tables(rows)[0].rows[0][:4] == (8, 16, 1, 0)
     assert len(checked_plot(large_job.EXPERIMENT, rows).axes[0].lines) == 3
