@@ -55,7 +55,13 @@ BUGS = {
         "may_run = node_id",
         "self.exits.refute(node_id, now); may_run = True or node_id",
     ),
-    "a tie hands nothing over": ("rollout in a tie", "idle (tie)", Witness.step, " or is_settled_tie", ""),
+    "a tie hands nothing over": (
+        "rollout in a tie",
+        "idle (tie)",
+        Witness._publish,
+        " or is_settled_tie",
+        "",
+    ),
     "a regained majority ends no wait": (
         "majority at last",
         "takeover",
