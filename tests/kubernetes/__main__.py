@@ -14,6 +14,7 @@ import threading
 import time
 from pathlib import Path
 
+from sims.scorecard.archive import CommitUnavailable
 from tests.kubernetes import control_plane, image
 from tests.kubernetes.control_plane import CACHE_ADDRESS, CONTROL_ADDRESS, run
 from tests.kubernetes.image import EXAMPLES, ROOT
@@ -40,6 +41,7 @@ def parse_arguments():
         "--programs", type=Path, required=True, help="directory of the control plane's programs"
     )
     parser.add_argument("--rollouts", type=int, default=1, help="rollouts for each manifest and name server")
+    parser.add_argument("--commit", help="run this commit's library and worker, not the working tree's")
     parser.add_argument("--dns", choices=NAME_SERVERS, help="use only this name server")
     parser.add_argument(
         "--scenario",
@@ -65,7 +67,10 @@ def main():
     logs = Path(tempfile.mkdtemp(prefix="kubernetes-", dir=ROOT / "build"))
     report(f"logs: {logs}")
     run("mount", "-t", "tmpfs", "-o", "mode=755", "tmpfs", "/run")  # for all state, and for `ip netns`
-    image.compile_bytecode()
+    try:
+        image.build(arguments.commit)
+    except CommitUnavailable as error:
+        sys.exit(str(error))
     control_plane.start(logs)
     scenarios = ["first_start"]
     for scenario in arguments.scenario or SCENARIOS:
@@ -74,7 +79,7 @@ def main():
     faults = []
     threads = [
         threading.Thread(target=play, args=(manifest, dns, scenarios, logs, faults), daemon=True)
-        for manifest in arguments.manifests or sorted(EXAMPLES.glob("*.yaml"), reverse=True)
+        for manifest in arguments.manifests or sorted((ROOT / EXAMPLES).glob("*.yaml"), reverse=True)
         for dns in ([arguments.dns] if arguments.dns else NAME_SERVERS)
     ]
     for thread in threads:

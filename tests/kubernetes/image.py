@@ -1,34 +1,49 @@
-"""The stand-in for a container image: this interpreter, its packages and the checkout."""
+"""The stand-in for a container image: this interpreter, its packages, and a copy of the source."""
 
 import os
+import shutil
 import stat
 import subprocess
 import sys
 from pathlib import Path
 from shlex import quote
 
+from sims.scorecard.archive import extract
 from tests.kubernetes.control_plane import STATE, run
 
 ROOT = Path(__file__).parents[2]
-EXAMPLES = ROOT / "examples/kubernetes"
-"""The working directory of every container."""
+EXAMPLES = "examples/kubernetes"
 
+_SOURCE = STATE / "source"
 _BYTECODE = STATE / "bytecode"
+
+WORKING_DIRECTORY = _SOURCE / EXAMPLES
 
 
 def environment():
     return {
         "PATH": os.environ["PATH"],
-        "PYTHONPATH": str(ROOT),
+        "PYTHONPATH": str(_SOURCE),
         "PYTHONPYCACHEPREFIX": str(_BYTECODE),
         "TZ": "UTC",
     }
 
 
-def compile_bytecode():
+def build(commit):
+    """Copy the library and the worker from a commit, or with `None` from the working tree."""
+    directories = "gossipgroups", EXAMPLES
+    if commit:
+        extract(commit, _SOURCE, *directories)
+    else:
+        for directory in directories:
+            shutil.copytree(ROOT / directory, _SOURCE / directory)
+    _compile_bytecode()
+
+
+def _compile_bytecode():
     """Fill a cache that all pods share, because they may not write to the installed packages."""
     imports = "import gossipgroups.cli.node.run, gossipgroups.coordinator, uvicorn, worker"
-    subprocess.run([sys.executable, "-c", imports], cwd=EXAMPLES, env=environment(), check=True)
+    subprocess.run([sys.executable, "-c", imports], cwd=WORKING_DIRECTORY, env=environment(), check=True)
     run("chmod", "-R", "a+w", _BYTECODE)
 
 
@@ -38,7 +53,7 @@ def mount_commands():
     Its directories may lie below private ones, such as root's home or tox's work directory. Each of those is
     covered with an empty file system, into which only the image is mounted again.
     """
-    directories = dict(enumerate(sorted({ROOT, Path(sys.prefix), Path(sys.base_prefix)}), start=3))
+    directories = dict(enumerate(sorted({Path(sys.prefix), Path(sys.base_prefix)}), start=3))
     for descriptor, directory in directories.items():
         yield f"exec {descriptor}< {quote(str(directory))}"
     covered = set()

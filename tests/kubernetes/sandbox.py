@@ -87,7 +87,7 @@ class Sandbox:
             self.process = subprocess.Popen(
                 [*isolate, "sh", "-ec", self._prepare_script(), "sh", *command],
                 env=image.environment() | {"TMPDIR": str(self._root / "tmp")} | variables,
-                cwd=image.EXAMPLES,
+                cwd=image.WORKING_DIRECTORY,
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,
