@@ -18,7 +18,14 @@ from sims.scorecard.archive import CommitUnavailable
 from tests.kubernetes import control_plane, image
 from tests.kubernetes.control_plane import CACHE_ADDRESS, CONTROL_ADDRESS, run
 from tests.kubernetes.image import EXAMPLES, ROOT
-from tests.kubernetes.scenarios import PLANNED_MOVES, SCENARIOS, Installation, ScenarioFailed
+from tests.kubernetes.scenarios import (
+    BAD_REVISIONS,
+    KILLS,
+    PLANNED_MOVES,
+    SCENARIOS,
+    Installation,
+    ScenarioFailed,
+)
 
 PROGRAMS = (
     "etcd",
@@ -28,10 +35,16 @@ PROGRAMS = (
     "coredns",
     "ip",
     "setpriv",
+    "tc",
     "unshare",
 )
 ISOLATE = "setpriv --pdeathsig KILL unshare --net --mount --pid --fork --kill-child --mount-proc"
 NAME_SERVERS = {"direct": CONTROL_ADDRESS, "cached": CACHE_ADDRESS}
+LEFT_OUT = {"direct": KILLS | {"scale_down"}, "cached": BAD_REVISIONS}
+"""A run with both name servers divides these scenarios between them, to save time.
+
+The kills get the cache, which gives the addresses of killed pods to their replacements.
+"""
 
 
 def parse_arguments():
@@ -72,13 +85,10 @@ def main():
     except CommitUnavailable as error:
         sys.exit(str(error))
     control_plane.start(logs)
-    scenarios = ["first_start"]
-    for scenario in arguments.scenario or SCENARIOS:
-        scenarios += [scenario] * (arguments.rollouts if scenario == "rollout" else 1)
     # The installations run side by side, because they spend their time waiting for loads and drains.
     faults = []
     threads = [
-        threading.Thread(target=play, args=(manifest, dns, scenarios, logs, faults), daemon=True)
+        threading.Thread(target=play, args=(manifest, dns, plan(arguments, dns), logs, faults), daemon=True)
         for manifest in arguments.manifests or sorted((ROOT / EXAMPLES).glob("*.yaml"), reverse=True)
         for dns in ([arguments.dns] if arguments.dns else NAME_SERVERS)
     ]
@@ -88,6 +98,15 @@ def main():
         thread.join()
     report("\n".join([*faults, "FAILED"]) if faults else "no fault or missed goal")
     sys.exit(bool(faults))
+
+
+def plan(arguments, dns):
+    """Return the scenarios for the installations with this name server."""
+    left_out = () if arguments.dns else LEFT_OUT[dns]
+    scenarios = ["first_start"]
+    for scenario in arguments.scenario or (each for each in SCENARIOS if each not in left_out):
+        scenarios += [scenario] * (arguments.rollouts if scenario == "rollout" else 1)
+    return scenarios
 
 
 def run_in_namespaces():
@@ -119,8 +138,9 @@ def play(manifest, dns, scenarios, logs, faults):
         history, end = installation.history(), time.time()
         cost = history.cost(start, end)
         report(f"{name} {scenario}: {end - start:.0f} s, {cost}")
-        if scenario in PLANNED_MOVES:
-            faults.extend(f"{name} {scenario}: {goal}" for goal in cost.missed_goals())
+        if scenario in PLANNED_MOVES | KILLS:
+            missed = cost.missed_goals(is_planned=scenario in PLANNED_MOVES)
+            faults.extend(f"{name} {scenario}: {goal}" for goal in missed)
         if history.faults():
             break
     installation.scale_to_zero()

@@ -33,12 +33,30 @@ class Pod(threading.Thread):
 
     def run(self):
         self._sandbox.start(self.record.log)
-        self.record.failure = self._supervise()
-        self._terminate()
+        failure = self._supervise()
+        if self.record.is_killed:
+            self._sandbox.process.wait()
+        else:
+            self.record.failure = failure
+            self._terminate()
         self.deleted.wait()
         self._sandbox.remove()
         options = {"gracePeriodSeconds": 0, "preconditions": {"uid": self._metadata["uid"]}}
         api().request("DELETE", self._path, json=options)
+
+    def kill(self):
+        """Send SIGKILL now. The address then vanishes, and the pod is deleted without a grace period.
+
+        The peers see the pod's connections close, but no closed port. That is the worst case, in which the
+        address vanishes before they can probe it.
+        """
+        self._sandbox.drop_incoming_packets()
+        self.record.is_killed = True
+        # A successor can start before the process has been reaped, so that would be too late for the end.
+        self.record.ended_at = time.time()
+        self.record.stopping_at = min(self.record.stopping_at, self.record.ended_at)
+        self._sandbox.send_signal(signal.SIGKILL)
+        self.deleted.set()
 
     def _supervise(self):
         """Return when the pod is deleted, or with a description when its container fails."""
@@ -80,6 +98,8 @@ class Pod(threading.Thread):
             self._sandbox.process.wait(self._spec["terminationGracePeriodSeconds"])
         self._sandbox.send_signal(signal.SIGKILL)
         status = self._sandbox.process.wait()
+        if self.record.is_killed:
+            return
         self.record.ended_at = time.time()
         if status not in (0, 128 + signal.SIGTERM) and not self.record.failure:
             self.record.failure = f"stopped with status {status}"

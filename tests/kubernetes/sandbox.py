@@ -12,7 +12,7 @@ from ipaddress import IPv4Address
 from pathlib import Path
 
 from tests.kubernetes import image
-from tests.kubernetes.control_plane import BRIDGE, STATE, api, ip
+from tests.kubernetes.control_plane import BRIDGE, STATE, api, ip, run
 
 _numbers = itertools.count(1)
 
@@ -123,6 +123,9 @@ class Sandbox:
             with suppress(ProcessLookupError):
                 for child in Path(f"/proc/{parent}/task/{parent}/children").read_text().split():
                     os.kill(int(child), number)
+
+    def drop_incoming_packets(self):
+        run("tc", "qdisc", "add", "dev", self.id, "root", "pfifo", "limit", "0")
 
     def remove(self):
         """Remove the address, so that it falls silent."""

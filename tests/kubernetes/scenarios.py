@@ -15,6 +15,8 @@ OBSERVATION_SECONDS = 5
 """How long a result must last. It exceeds the time in which a silent member is declared dead."""
 STALL_SECONDS = 40
 """How long a bad revision is watched from its first load. It exceeds the worker's LOAD_TIMEOUT."""
+LEASE_SECONDS = 12
+"""For how long the workers that remain would keep their shards, if they took the others for lost machines."""
 
 SCENARIOS = (
     "rollout",
@@ -22,13 +24,21 @@ SCENARIOS = (
     "load_raises",
     "load_hangs",
     "blocked_drain",
+    "kill_one",
+    "kill_most",
     "scale_up",
+    "scale_down",
     "zero_and_back",
     "key_rotation",
+    "scale_down_by_kill",
 )
 """The methods of `Installation` that can follow `first_start`."""
-PLANNED_MOVES = {"rollout", "eviction", "scale_up"}
-"""The scenarios that must meet the goals for starts per shard and for shards down at once."""
+PLANNED_MOVES = {"rollout", "eviction", "scale_up", "scale_down"}
+"""The scenarios that must meet all goals: for idle time, starts per shard and shards down at once."""
+KILLS = {"kill_one", "kill_most", "scale_down_by_kill"}
+"""The scenarios that must meet only the goal for idle time."""
+BAD_REVISIONS = {"load_raises", "load_hangs", "blocked_drain"}
+"""The scenarios that have no goals."""
 
 
 class ScenarioFailed(Exception):
@@ -87,8 +97,25 @@ class Installation:
         wait_until(lambda: not pod.is_alive(), f"{pod.name} to end")
         self._roll_back()
 
+    def kill_one(self):
+        self._workers()[0].kill()
+
+    def kill_most(self):
+        for pod in self._workers()[self._largest_minority() :]:
+            pod.kill()
+
     def scale_up(self):
         self._kubectl("scale", "deployment/worker", "--replicas=5")
+
+    def scale_down(self):
+        self._outlast(self._delete_most())
+
+    def scale_down_by_kill(self):
+        """Scale down as with too short a grace period. Unlike in `kill_most`, no new pods add their votes."""
+        deleted = self._delete_most()
+        for pod in deleted:
+            pod.kill()
+        self._outlast(deleted)
 
     def zero_and_back(self):
         """Return to the manifest's size as soon as the last pod has gone, while DNS caches are stale."""
@@ -148,6 +175,24 @@ class Installation:
 
     def _workers(self):
         return [pod for pod in self._running_pods() if pod.name.startswith("worker-")]
+
+    def _largest_minority(self):
+        count = len(self._workers())
+        if count < 3:
+            raise ScenarioFailed(f"cannot remove most of {count} workers and keep one; play scale_up first")
+        return (count - 1) // 2
+
+    def _delete_most(self):
+        """Scale the workers down to fewer than half, and return the pods that Kubernetes deletes."""
+        pods, replicas = self._workers(), self._largest_minority()
+        self._kubectl("scale", "deployment/worker", f"--replicas={replicas}")
+        wait_until(lambda: sum(not pod.deleted.is_set() for pod in pods) == replicas, "pods to be deleted")
+        return [pod for pod in pods if pod.deleted.is_set()]
+
+    def _outlast(self, pods):
+        """Wait until these pods have ended, and the other workers have had to renew their leases."""
+        wait_until(lambda: not any(pod.is_alive() for pod in pods), "the deleted pods to end")
+        time.sleep(LEASE_SECONDS)
 
     def _deploy(self, *variables):
         """Start the rollout of a revision with these environment variables, and wait for its first load."""

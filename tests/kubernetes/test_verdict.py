@@ -52,6 +52,12 @@ def test_kill_during_a_cleanup_is_a_fault(pod):
     assert History([killed]).faults() == ["missed cleanup: killed ended with shards [3]"]
 
 
+def test_deliberate_kill_excuses_a_missed_cleanup_but_no_overlap(pod):
+    killed = pod("killed", log_shards([3, 7], started=0, loaded=1), stopping_at=6, ended_at=6, is_killed=True)
+    new = pod("new", log_shards([3], started=5) + log_shards([7], started=6))
+    assert History([killed, new]).faults() == ["overlap: new started shard 3 while killed ran it"]
+
+
 def test_server_must_outlast_the_shards(pod):
     messages = log_shards([3], started=0, stopped=4) + log_shards([7], started=0, stopped=6)
     history = History([pod("old", messages, silent_at=5)])
@@ -65,7 +71,9 @@ def test_shards_of_a_killed_pod_are_down_until_they_have_loaded_elsewhere(pod):
     history = History([killed, pod("successor", log_shards(range(SHARDS), started=5, loaded=9))])
     assert history.is_balanced(processes=1)
     assert not history.is_balanced(processes=2)
-    assert history.cost(since=2, now=20) == Cost(1, peak_down=SHARDS, longest_down=6, longest_stop=1)
+    assert history.cost(since=2, now=20) == Cost(
+        1, peak_down=SHARDS, longest_down=6, longest_idle=2, longest_stop=1
+    )
 
 
 def test_shard_is_down_during_its_cleanup(pod):
@@ -73,9 +81,17 @@ def test_shard_is_down_during_its_cleanup(pod):
     old = pod("old", log_shards(range(SHARDS), started=0, loaded=1) + stops)
     new = pod("new", log_shards([0], started=4, loaded=7) + log_shards([1], started=8, loaded=11))
     cost = History([old, new]).cost(since=2, now=20)
-    assert cost == Cost(2 / SHARDS, peak_down=2, longest_down=5, longest_stop=0)
+    assert cost == Cost(2 / SHARDS, peak_down=2, longest_down=5, longest_idle=0, longest_stop=0)
 
 
 @pytest.mark.parametrize(("starts", "down", "missed"), [(17, 3, 0), (18, 3, 1), (17, 4, 1)])
 def test_goals_allow_one_extra_start_and_one_extra_move(starts, down, missed):
-    assert len(list(Cost(starts / SHARDS, down, 0, 0).missed_goals())) == missed
+    assert len(list(Cost(starts / SHARDS, down, 0, 0, 0).missed_goals(is_planned=True))) == missed
+
+
+@pytest.mark.parametrize(("wait", "missed"), [(3, []), (22, ["a shard was idle for more than 10 s"])])
+def test_killed_pod_must_not_be_awaited_like_a_lost_machine(pod, wait, missed):
+    killed = pod("killed", log_shards(range(SHARDS), started=0, loaded=1), ended_at=2, is_killed=True)
+    successor = pod("successor", log_shards(range(SHARDS), started=2 + wait, loaded=12 + wait))
+    cost = History([killed, successor]).cost(since=2, now=50)
+    assert list(cost.missed_goals(is_planned=False)) == missed

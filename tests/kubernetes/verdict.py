@@ -12,6 +12,8 @@ SHARDS = 16
 MAX_MOVES = 2
 MAX_STARTS_PER_SHARD = 1.1
 MAX_DOWN = 1.5 * MAX_MOVES
+MAX_IDLE_SECONDS = 10
+"""Longer than failure detection, but shorter than the 22 s for which a lost machine keeps its shards."""
 
 _WORKER_LINE = re.compile(r"^(\S+ \S+) (\d+) worker INFO (\w+ \w+) (\S+).*\n", re.MULTILINE)
 _PROCESS_FAILURE = re.compile(
@@ -29,6 +31,8 @@ class PodRecord:
     silent_at: float = math.inf
     """When its HTTP server first failed to answer after SIGTERM."""
     ended_at: float = math.inf
+    is_killed: bool = False
+    """Whether a scenario has sent SIGKILL on purpose, so that no cleanup can run."""
     failure: str | None = None
 
     def find_failure(self):
@@ -48,6 +52,9 @@ class Run:
     stopping_at: float = math.inf
     has_cleaned_up: bool = False
 
+    def exists(self, at):
+        return self.start <= at < self.end
+
     def serves(self, at):
         return self.loaded_at <= at < min(self.stopping_at, self.end)
 
@@ -59,16 +66,24 @@ class Cost:
     starts_per_shard: float
     peak_down: int
     longest_down: float
+    longest_idle: float
+    """Seconds for which a shard had no run. Unlike downtime, it omits loads, which a new pod can restart."""
     longest_stop: float
     """Seconds from SIGTERM to a pod's exit."""
 
     def __str__(self):
         return (
             f"{self.starts_per_shard:.2f} starts per shard, {self.peak_down} down at once, "
-            f"longest downtime {self.longest_down:.1f} s, longest stop {self.longest_stop:.0f} s"
+            f"longest downtime {self.longest_down:.1f} s, longest idle {self.longest_idle:.2f} s, "
+            f"longest stop {self.longest_stop:.0f} s"
         )
 
-    def missed_goals(self):
+    def missed_goals(self, is_planned):
+        """Describe each missed goal. A kill is not planned, and takes all of a pod's shards down at once."""
+        if self.longest_idle > MAX_IDLE_SECONDS:
+            yield f"a shard was idle for more than {MAX_IDLE_SECONDS} s"
+        if not is_planned:
+            return
         if self.starts_per_shard > MAX_STARTS_PER_SHARD:
             yield f"more than {MAX_STARTS_PER_SHARD} starts per shard"
         if self.peak_down > MAX_DOWN:
@@ -117,15 +132,22 @@ class History:
         return sum(run.start >= since for run in self._runs)
 
     def cost(self, since, now):
-        changes = {at for run in self._runs for at in (run.loaded_at, run.stopping_at, run.end)}
-        down_since, peak, longest = {}, 0, 0
-        for start, end in pairwise([since, *sorted(at for at in changes if since < at < now), now]):
-            down = set(range(SHARDS)) - {run.shard for run in self._runs if run.serves(start)}
-            down_since = {shard: down_since.get(shard, start) for shard in down}
-            peak = max(peak, len(down))
-            longest = max(longest, end - min(down_since.values(), default=end))
+        peak_down, longest_down = self._gaps(Run.serves, since, now)
+        _, longest_idle = self._gaps(Run.exists, since, now)
         stops = [pod.ended_at - pod.stopping_at for pod in self._pods if since <= pod.ended_at <= now]
-        return Cost(self.count_starts(since) / SHARDS, peak, longest, max(stops, default=0))
+        starts = self.count_starts(since) / SHARDS
+        return Cost(starts, peak_down, longest_down, longest_idle, max(stops, default=0))
+
+    def _gaps(self, covers, since, now):
+        """Return the most shards at once that no run `covers`, and the longest such time of one shard."""
+        changes = {at for run in self._runs for at in (run.start, run.loaded_at, run.stopping_at, run.end)}
+        missing_since, peak, longest = {}, 0, 0
+        for start, end in pairwise([since, *sorted(at for at in changes if since < at < now), now]):
+            missing = set(range(SHARDS)) - {run.shard for run in self._runs if covers(run, start)}
+            missing_since = {shard: missing_since.get(shard, start) for shard in missing}
+            peak = max(peak, len(missing))
+            longest = max(longest, end - min(missing_since.values(), default=end))
+        return peak, longest
 
     def faults(self):
         """Describe every overlap, missed cleanup, early server stop, false leave and failed container."""
@@ -142,6 +164,8 @@ class History:
 
     def _bad_stops(self):
         for pod in self._pods:
+            if pod.is_killed:
+                continue
             ended = [run for run in self._runs if run.process[0] == pod.log.stem and run.end < math.inf]
             if shards := [run.shard for run in ended if not run.has_cleaned_up]:
                 yield f"missed cleanup: {pod.log.stem} ended with shards {shards}"
