@@ -31,6 +31,13 @@ spec:
       automountServiceAccountToken: false
       # fsGroup makes the key file readable without root.
       securityContext: {runAsUser: 7946, runAsGroup: 7946, fsGroup: 7946}
+      # The seeds vote too, and one lost node should not take both.
+      topologySpreadConstraints:
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app: gossip}
       containers:
         - name: node
           image: registry.example/worker
@@ -97,6 +104,15 @@ spec:
       shareProcessNamespace: true
       automountServiceAccountToken: false
       securityContext: {runAsUser: 7946, runAsGroup: 7946, fsGroup: 7946}
+      # Each pod has a vote, so jobs wait for replacements if one lost node had half of the pods.
+      topologySpreadConstraints:
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app: worker}
+          # Spreads each revision by itself, because the old pods of a rollout are about to go.
+          matchLabelKeys: [pod-template-hash]
       # Longer than DRAIN_DEADLINE + a shard's cleanup + --timeout-graceful-shutdown + drain_timeout + leave_timeout.
       # A node shutdown can grant less: see "Spot machines" in docs/kubernetes.md.
       terminationGracePeriodSeconds: 120
