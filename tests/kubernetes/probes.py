@@ -34,9 +34,11 @@ class Probe:
             self._failures, self.result = 0, True
 
     def is_answered(self):
-        """Return whether the server responds now, with any status."""
+        """Return whether the server still takes requests, whatever their status."""
         try:
             _client.get(self._url, timeout=self._spec["timeoutSeconds"])
+        except (httpx.RemoteProtocolError, httpx.ReadError):
+            pass  # one of uvicorn's processes can accept a connection as it stops, while the others serve on
         except httpx.HTTPError:
             return False
         return True
