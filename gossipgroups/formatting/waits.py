@@ -48,7 +48,11 @@ def describe_remedy(votes: Votes) -> str:
         return "The wait ends when they answer again; check the network and the load of this host"
     ends = "The wait ends when absent hosts return, or new ones make a majority"
     is_cut_off = votes.reached == 1 and votes.voters > 2
-    if votes.doubt_timeout is not None and not is_cut_off:
+    if is_cut_off:
+        ends += ". This host may well be the one that is cut off"
+        if votes.doubt_timeout is not None:
+            ends += ", so doubt_timeout does not apply"
+    elif votes.doubt_timeout is not None:
         ends += f", or {votes.doubt_timeout:g} s after the loss (doubt_timeout)"
     hosts = sorted({host for _, host in votes.absent})
     arguments = " ".join(hosts) if len(hosts) <= MAX_NAMES_SHOWN else "HOST..."

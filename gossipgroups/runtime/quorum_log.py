@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from math import inf
 
 from gossipgroups.config import Config
+from gossipgroups.errors import MAX_NAMES_SHOWN
 from gossipgroups.formatting.waits import TWO_HOSTS_ADVICE, describe_cause, describe_nodes, describe_remedy
 from gossipgroups.logs import logger
 from gossipgroups.protocol.ids import CLAIM_GROUPS
@@ -39,11 +40,13 @@ class QuorumLog:
         """The absent hosts whose hold has been logged."""
         self._advise_at = inf
         self._has_advised = False
+        self._warn_alone_at = inf
+        self._has_warned_alone = False
 
     def report(self, node: Node, now: float) -> None:
         """Log what has changed or is due. A node that waits has a turn at least once in each probe period."""
         report, before = node.quorum.report, self._report
-        is_idle = report is before and now < min(self._warn_at, self._advise_at)
+        is_idle = report is before and now < min(self._warn_at, self._advise_at, self._warn_alone_at)
         if is_idle or not node.state.own.status.live:
             return
         self._report = report
@@ -62,6 +65,7 @@ class QuorumLog:
             # The nodes of a host return one by one, and the later ones are no new loss.
             self._held_hosts = {node.state.replica.nodes[one].address.host for one in node.state.live.ids}
         self._follow_hold(report, now)
+        self._follow_lone_start(report, now)
         self._follow_two_hosts(report, node.state, now)
 
     def _log_lease_end(self, votes: Votes) -> None:
@@ -122,6 +126,22 @@ class QuorumLog:
                 coordinator=self._name,
                 nodes=describe_nodes(_on_hosts(new)),
                 seconds=round(min(report.held_until - now, inf if limit is None else limit), 1),
+            )
+
+    def _follow_lone_start(self, report: QuorumReport, now: float) -> None:
+        """Warn once about jobs that run without any other host's knowledge."""
+        if self._has_warned_alone or not (report.has_jobs and report.ignored_seeds):
+            self._warn_alone_at = inf
+        elif now < self._warn_alone_at:
+            self._warn_alone_at = min(self._warn_alone_at, now + WARNING_PERIODS * self._config.probe_period)
+        else:
+            self._warn_alone_at, self._has_warned_alone = inf, True
+            logger.warning(
+                "coordinator %(coordinator)r runs its jobs although it has met no other host, and the "
+                "seed(s) %(seeds)s are silent. If this host is cut off, the jobs run twice until the network "
+                "is repaired. If those seeds no longer exist, remove them from the list",
+                coordinator=self._name,
+                seeds=", ".join(map(str, report.ignored_seeds[:MAX_NAMES_SHOWN])),
             )
 
     def _follow_two_hosts(self, report: QuorumReport, state: State, now: float) -> None:

@@ -120,7 +120,7 @@ async def test_a_lone_host_of_three_is_not_promised_the_timeout(autojump_clock, 
         network.partition({"a"}, {"b", "c"})
         await trio.sleep(90)
         assert "only 1 of 3" in lines("a")[-1][1]
-        assert "doubt_timeout" not in lines("a")[-1][1]
+        assert "cut off, so doubt_timeout does not apply" in lines("a")[-1][1]
 
 
 async def test_a_seed_exports_the_wait(autojump_clock, lines):

@@ -22,6 +22,8 @@ class Standing(NamedTuple):
     """Whether it may start the shards that none of the `holders` can be running."""
     is_informed: bool = True
     """Whether it knows enough of the cluster to make its first claims."""
+    may_be_cut_off: bool = False
+    """Whether it has never met another host although a seed is silent. Its runs then lose any conflict."""
     holders: Mapping[NodeId, ClaimRecords | None] = MappingProxyType({})
     """The absent workers, with the claims that are still in force, or `None` if those are unknown."""
 
@@ -61,6 +63,8 @@ class QuorumReport(NamedTuple):
     """Whether jobs wait until hosts return, are replaced or are forgotten."""
     silent_seeds: tuple[Address, ...] = ()
     """The seeds for which a new node waits before its first job."""
+    ignored_seeds: tuple[Address, ...] = ()
+    """The silent seeds of a node that has met no other host, and runs its jobs regardless."""
     held_until: float = -inf
     """When the claims of absent workers end, on the node's clock. It is infinite while jobs wait."""
     timed_out: tuple[Absence, ...] = ()

@@ -159,7 +159,7 @@ class Witness:
         self._stepped_at, self._deadline = now, min(electorate.next_change(tally, now), *timers)
 
     def _publish(self, tally: Tally, now: float) -> None:
-        electorate = self._electorate
+        electorate, seeds = self._electorate, self._silent_seeds
         has_lease, holders = self._lease.is_valid(now), electorate.holders(now)
         # In a tie, each side may hand over its own shards, once it knows which workers are on the other.
         has_silent_worker = not electorate.silent().isdisjoint(self._workers.ids)
@@ -167,7 +167,8 @@ class Witness:
         standing = Standing(
             may_keep=has_lease,
             may_start=has_lease and (tally.has_majority or is_settled_tie),
-            is_informed=self._inquiries.is_informed and not self._silent_seeds.awaited,
+            is_informed=self._inquiries.is_informed and not seeds.is_waiting,
+            may_be_cut_off=bool(seeds.unreached),
             holders=electorate.claims_in_force(now),
         )
         if standing != self.standing:
@@ -178,7 +179,8 @@ class Witness:
             tally=tally,
             has_lease=has_lease,
             is_waiting=held_until == inf or not has_lease,
-            silent_seeds=self._silent_seeds.awaited,
+            silent_seeds=seeds.unreached if seeds.is_waiting else (),
+            ignored_seeds=() if seeds.is_waiting else seeds.unreached,
             held_until=held_until,
             timed_out=electorate.timed_out,
         )

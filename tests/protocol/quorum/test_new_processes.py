@@ -1,5 +1,8 @@
 """A process that starts during a fault knows what its peers know."""
 
+import logging
+from math import inf
+
 import pytest
 import trio
 
@@ -136,3 +139,23 @@ def test_returning_worker_stops_missing_peers_that_were_replaced_meanwhile():
 
     figures, hosts = play(scene, ["s0", *named("w", 5)], ["s0"])
     assert (figures.twice, figures.is_stuck, hosts) == (0, False, {"w0", "new0"})
+
+
+def test_seed_that_restarts_while_cut_off_warns_and_loses_the_conflict(caplog):
+    caplog.set_level(logging.WARNING, "gossipgroups")
+
+    async def scene(fleet):
+        fleet.network.partition(["w0"])
+        await trio.sleep(30)
+        kept = [run for run in fleet.runs if run.ended == inf]
+        await fleet.stop("w0")
+        fleet.start("w0")
+        await trio.sleep(25)
+        assert caplog.text.count("'w0' runs its jobs although it has met no other host") == 1
+        fleet.network.heal()
+        while len([run for run in fleet.runs if run.ended == inf]) > len(UNITS):
+            await trio.sleep(0.05)
+        assert [run.ended for run in kept] == [inf] * len(UNITS)
+
+    play(scene, named("w", 3), named("w", 2))
+    assert {record.coordinator for record in caplog.records if "may have run twice" in record.msg} == {"w0"}

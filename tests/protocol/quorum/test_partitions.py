@@ -1,5 +1,6 @@
 """With default settings, a network fault runs no job twice, and the larger side goes on."""
 
+import logging
 from math import inf
 
 import pytest
@@ -143,3 +144,17 @@ def test_doubt_timeout_does_not_apply_to_a_host_that_is_alone_among_three():
         return fleet.figures().twice
 
     assert play(scene, named("w", 3), config=CONFIG.but(doubt_timeout=30)) == 0
+
+
+@long
+@pytest.mark.parametrize("seed", range(4))
+def test_reunion_reports_no_overlap_that_never_was(caplog, seed):
+    caplog.set_level(logging.WARNING, "gossipgroups")
+
+    async def scene(fleet):
+        await fleet.cut_off(fleet.workers()[:1], 30)
+        await trio.sleep(10)
+        return [coordinator.stats()["job_overlaps"] for coordinator in fleet.coordinators.values()]
+
+    assert play(scene, named("w", 3), seed=seed) == [0, 0, 0]
+    assert "may have run twice" not in caplog.text
