@@ -1,5 +1,7 @@
 """Eight real processes run 64 fenced shards through kills, a pause, a partition and a crash loop.
 
+Their jobs do not wait for absent hosts, so that only the fencing tokens protect the store.
+
 `pytest -s` shows the idle times. GOSSIPGROUPS_TIMING=strict, for an idle machine, holds them to the bounds in
 `docs/jobs.md`. Otherwise they may be several times as long.
 """
@@ -155,7 +157,7 @@ def fleet(lab, tmp_path):
     path = tmp_path / "offsets.db"
     with (
         closing(Store(path)) as store,
-        Workers(tmp_path, SHARDS, 0, {"busy_timeout": BUSY_TIMEOUT}) as workers,
+        Workers(tmp_path, SHARDS, 0, {"busy_timeout": BUSY_TIMEOUT, "doubt_timeout": 0}) as workers,
     ):
         audit = Audit(store.database)
         yield Fleet(lab, workers, path, audit)

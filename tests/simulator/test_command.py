@@ -145,8 +145,15 @@ CUT = "--nodes 3 --shards 6 --cut 1:40s@1s --duration 46s"
 
 
 @pytest.mark.long
-def test_both_sides_of_a_cut_run_every_shard() -> None:
-    start_up, steady, cut = job_phases(CUT)
+def test_cut_idles_the_shards_of_the_small_side() -> None:
+    *_, cut = job_phases(CUT)
+    assert cut["overlap"]["shards"] == cut["idle"]["unfinished"] == 0
+    assert 10 < cut["idle"]["max_seconds"] < 20
+
+
+@pytest.mark.long
+def test_both_sides_of_a_cut_run_every_shard_if_jobs_do_not_wait() -> None:
+    start_up, steady, cut = job_phases(f"{CUT} --set doubt_timeout=0")
     assert (start_up["idle"]["shards"], steady["idle"]["shards"], steady["moves"]) == (6, 0, 0)
     assert cut["overlap"]["shards"] == 6
     assert 30 < cut["overlap"]["max_seconds"] < 41
