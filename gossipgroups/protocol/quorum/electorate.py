@@ -50,12 +50,12 @@ class Electorate:
         return absent
 
     def adopt(self, node: AbsentNode, now: float) -> None:
-        """Add a node that a peer misses. The next `count` drops it if this node knows better."""
+        """Add a node that a peer misses, unless it is live here. That may be this node itself."""
         if (known := self.absent.get(node.node_id)) is not None:
             known.expires_at = max(known.expires_at, node.expires_at)
             if known.claims is None:
                 known.claims, known.outvoted_at = node.claims, min(known.outvoted_at, node.outvoted_at)
-        elif now < node.lost_at + self._doubt_timeout:
+        elif node.node_id not in self._state.live and now < node.lost_at + self._doubt_timeout:
             self.absent[node.node_id] = node
 
     def present(self) -> list[NodeId]:

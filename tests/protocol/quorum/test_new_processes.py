@@ -159,3 +159,26 @@ def test_seed_that_restarts_while_cut_off_warns_and_loses_the_conflict(caplog):
 
     play(scene, named("w", 3), named("w", 2))
     assert {record.coordinator for record in caplog.records if "may have run twice" in record.msg} == {"w0"}
+
+
+def test_answers_that_disagree_about_live_nodes_change_nothing():
+    """One peer lists every node as a suspect, and another vouches in the same turn that none is absent."""
+
+    async def scene(fleet):
+        await trio.sleep(5)  # until the peers vouch
+        await fleet.stop("w2")
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(witness.Witness, "on_answer", disagree)
+            fleet.start("w2")
+            await trio.sleep(8)
+        assert answers
+        return set(fleet.running().values())
+
+    def disagree(self, peer, answer, now):
+        answers.append(answer)
+        for node_id in self._state.live.ids:
+            self._electorate.adopt(self._electorate.describe(node_id, now, inf), now)
+        on_answer(self, peer, answer._replace(live=self._state.live.digest), now)
+
+    answers, on_answer = [], witness.Witness.on_answer
+    assert play(scene, named("w", 3), ["w0"]) == set(named("w", 3))
