@@ -96,8 +96,8 @@ class Witness:
 
     def on_merged(self, register: Register) -> None:
         """Handle a register that has changed the replica."""
-        is_new_worker = isinstance(register, MembershipRegister) and self._workers.on_record(register)
-        if is_new_worker or isinstance(register, NodeRegister):
+        changes_workers = isinstance(register, MembershipRegister) and self._workers.on_record(register)
+        if changes_workers or isinstance(register, NodeRegister):
             self._deadline = -inf
 
     def on_probe_end(self, probe: Probe, is_acked: bool) -> None:

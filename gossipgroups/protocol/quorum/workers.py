@@ -17,8 +17,8 @@ _CLAIM_GROUPS = frozenset(CLAIM_GROUPS)
 class Workers:
     """The members of the groups in which a node has jobs or, if it has none, all nodes with claims.
 
-    A worker stays one for as long as it is live. It may still be cleaning up after it has left the group, or
-    after a successor has taken its member id.
+    A worker stays one for as long as it has claims. It may still be cleaning up after it has left the group,
+    or after a successor has taken its member id.
     """
 
     def __init__(self, replica: Replica, live: LiveSet) -> None:
@@ -33,6 +33,7 @@ class Workers:
         if not self.groups:
             self.ids.clear()
         self.groups, self.tags = groups, tags_of(groups) or frozenset([ANY_JOB])
+        self.ids = set(filter(self._stays_worker, self.ids))
         self.add(self._live.ids)
 
     def add(self, node_ids: Iterable[NodeId]) -> None:
@@ -42,13 +43,20 @@ class Workers:
                 self.ids.add(node_id)
 
     def on_record(self, record: MembershipRegister) -> bool:
-        """Handle a new membership record, and return whether its node has become a worker."""
-        is_new = (
-            record.node_id not in self.ids and self._makes_worker(record) and record.node_id in self._live
+        """Handle a new membership record, and return whether the workers have changed."""
+        node_id = record.node_id
+        if node_id not in self.ids:
+            is_new = self._makes_worker(record) and node_id in self._live
+            if is_new:
+                self.ids.add(node_id)
+            return is_new
+        is_relevant_leave = record.capabilities is None and (
+            record.group in self.groups or record.group in _CLAIM_GROUPS
         )
-        if is_new:
-            self.ids.add(record.node_id)
-        return is_new
+        if is_relevant_leave and not self._stays_worker(node_id):
+            self.ids.remove(node_id)
+            return True
+        return False
 
     def tags_of(self, node_id: NodeId) -> Tags:
         """Return the groups in which a node could run jobs, for peers that have jobs in other groups."""
@@ -64,6 +72,10 @@ class Workers:
             for record in self._records_of(node_id)
             if record.group in _CLAIM_GROUPS and record.capabilities is not None
         }
+
+    def _stays_worker(self, node_id: NodeId) -> bool:
+        records = self._records_of(node_id)
+        return any(record.group in _CLAIM_GROUPS or self._makes_worker(record) for record in records)
 
     def _makes_worker(self, record: MembershipRegister) -> bool:
         if record.capabilities is None:

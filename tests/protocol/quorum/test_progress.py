@@ -7,7 +7,7 @@ from gossipgroups import Config
 from gossipgroups.protocol.quorum import exits
 from gossipgroups.protocol.quorum.lease import Lease
 from gossipgroups.testing import Line
-from sims.overlaps.fleet import named, play
+from sims.overlaps.fleet import GROUP, SINGLE, named, play
 from tests.support.ordinary_work import record_calls
 
 long = pytest.mark.long
@@ -160,3 +160,17 @@ def test_restart_after_the_loss_of_a_third_machine_idles_no_further_shard(delay)
         assert fleet.running().keys() == before
 
     play(scene, named("w", 3), ["w0"])
+
+
+@long
+def test_former_members_do_not_matter():
+    async def scene(fleet):
+        laptops = named("laptop", 2)
+        for laptop in laptops:
+            await fleet.coordinators[laptop].join_group(GROUP)
+            await fleet.coordinators[laptop].leave_group(GROUP)
+        fleet.power_off(*laptops)
+        await trio.sleep(30)
+        return fleet.figures()
+
+    assert play(scene, ["w0", *named("laptop", 2)], ["w0"]) == (0, 0, 0, False)
