@@ -174,3 +174,16 @@ def test_former_members_do_not_matter():
         return fleet.figures()
 
     assert play(scene, ["w0", *named("laptop", 2)], ["w0"]) == (0, 0, 0, False)
+
+
+@long
+def test_owner_that_keeps_holding_the_gil_keeps_its_lease():
+    async def scene(fleet):
+        owner = fleet.workers()[0]
+        for _ in range(30):
+            await fleet.pause(owner, 1.5, is_busy=True)
+            await trio.sleep(0.0002)  # time for a ping, but not for its ack
+        await trio.sleep(5)
+        return fleet.figures().starts
+
+    assert play(scene, named("w", 3)) == 0
