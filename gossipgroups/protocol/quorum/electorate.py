@@ -84,7 +84,7 @@ class Electorate:
         return {node_id for node_id in live.suspects - live.busy if node_id not in self._exits}
 
     def hosts_of(self, node_ids: Iterable[NodeId]) -> set[str]:
-        """Return the hosts of live nodes."""
+        """Return the hosts of nodes that are in the replica."""
         nodes = self._state.replica.nodes
         return {nodes[node_id].address.host for node_id in node_ids}
 

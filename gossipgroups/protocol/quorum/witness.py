@@ -71,16 +71,21 @@ class Witness:
     def recall_losses(self, now: float) -> None:
         """Count the nodes that were lost before this one became a witness.
 
-        Without watches, it has also taken exits for losses. They therefore expire with their claims, unless
-        the node is alone, and probably cut off.
+        Without watches, it may have taken some exits for losses. They therefore expire with their claims,
+        unless they outnumber the live hosts, so that this node is probably cut off.
         """
         state, electorate = self._state, self._electorate
-        is_alone = len(electorate.hosts_of(state.live.ids)) == 1
-        memory = SEED_MEMORY if is_alone else electorate.hold_time
-        for node_id in sorted(state.live.lost):
-            lost_at = state.sightings.changed_at.get(node_id, -inf)
-            if now < lost_at + memory:
-                node = electorate.describe(node_id, lost_at, lost_at + memory)
+        lost_at = {
+            one: state.sightings.changed_at.get(one, -inf)
+            for one in state.live.lost - state.live.disconnected
+        }
+        recent = sorted(node_id for node_id in lost_at if now < lost_at[node_id] + SEED_MEMORY)
+        live_hosts = electorate.hosts_of(state.live.ids)
+        is_outnumbered = len(electorate.hosts_of(recent) - live_hosts) > len(live_hosts)
+        memory = SEED_MEMORY if is_outnumbered else electorate.hold_time
+        for node_id in recent:
+            if now < lost_at[node_id] + memory:
+                node = electorate.describe(node_id, lost_at[node_id], lost_at[node_id] + memory)
                 node.claims = None  # it cannot know whether it has had a majority
                 electorate.adopt(node, now)
 

@@ -342,6 +342,11 @@ class Connections:
         connection = self._connection(node_id)
         return connection is not None and connection.was_open and connection.is_wanted
 
+    def has_closed(self, node_id: NodeId) -> bool:
+        """Return whether the connection to a node's process has closed, and none has opened since."""
+        connection = self._connection(node_id)
+        return connection is not None and connection.was_open
+
     def shows_gone(self, node_id: NodeId) -> bool:
         """Return whether a node's process closed its connection and refused the reconnect."""
         connection = self._connection(node_id)

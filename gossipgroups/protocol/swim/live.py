@@ -26,6 +26,8 @@ class LiveSet:
         """The suspects whose kernels still accept connections. Replaced on every change."""
         self.lost: set[NodeId] = set()
         """The nodes that were declared dead without a sign of an exit, and may still be running."""
+        self.disconnected: set[NodeId] = set()
+        """Those of them whose TCP connection had closed, as that of a deleted pod does."""
         self.digest: int = 0
         self.version: int = 0
 

@@ -182,3 +182,16 @@ def test_answers_that_disagree_about_live_nodes_change_nothing():
 
     answers, on_answer = [], witness.Witness.on_answer
     assert play(scene, named("w", 3), ["w0"]) == set(named("w", 3))
+
+
+def test_first_call_on_the_small_side_waits():
+    async def scene(fleet):
+        late = fleet.coordinators["other0"]
+        await late.join_group("workers")
+        fleet.network.partition(["other0", "other1"])
+        await trio.sleep(40)
+        with trio.move_on_after(30):
+            await run_in_one(late, "workers", lambda: fleet.work("other0", SINGLE), key="one")
+        return fleet.figures().twice
+
+    assert play(scene, [*named("w", 3), *named("other", 2)]) == 0

@@ -3,7 +3,7 @@
 import pytest
 import trio
 
-from gossipgroups import Config
+from gossipgroups import Config, run_in_one
 from gossipgroups.protocol.quorum import exits
 from gossipgroups.protocol.quorum.lease import Lease
 from gossipgroups.testing import Line
@@ -187,3 +187,18 @@ def test_owner_that_keeps_holding_the_gil_keeps_its_lease():
         return fleet.figures().starts
 
     assert play(scene, named("w", 3)) == 0
+
+
+@long
+@pytest.mark.parametrize("pods", [2, 3])
+def test_first_call_is_not_delayed_by_pods_that_were_deleted_before(pods):
+    async def scene(fleet):
+        for coordinator in fleet.coordinators.values():
+            await coordinator.join_group(GROUP, create=True)
+        delete_pods(fleet, named("pod", pods)[1:])
+        await trio.sleep(DETECTION + 2)
+        with trio.move_on_after(3):
+            await run_in_one(fleet.coordinators["pod0"], GROUP, lambda: fleet.work("pod0", SINGLE))
+        return len(fleet.runs)
+
+    assert play(scene, named("pod", pods), ["pod0"]) == 1
