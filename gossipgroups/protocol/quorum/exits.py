@@ -76,6 +76,10 @@ class Exits:
         """Return the nodes that have exited most recently."""
         return list(islice(reversed(self._exited_at), count))
 
+    def reconnect(self) -> None:
+        """Close all watches, because this node's new address has silently broken them."""
+        self._watches.clear()
+
     def is_connected(self, node_id: NodeId) -> bool:
         """Return whether a node's watch is open."""
         return any(node_id in watch.node_ids for watch in self._watches.values() if watch.opened_at < inf)

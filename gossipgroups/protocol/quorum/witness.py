@@ -63,6 +63,7 @@ class Witness:
         """The live nodes at the last step."""
         self._live_version = state.live.version
         self._workers.add(self._live)
+        self._address = state.own.address
         self._deadline = -inf
         self._stepped_at = -inf
 
@@ -221,6 +222,9 @@ class Witness:
     def _contact_peers(self, tally: Tally, now: float) -> None:
         nodes, own = self._state.replica.nodes, self._state.own
         peers = self._electorate.peers()
+        if own.address != self._address:
+            self._address = own.address
+            self.exits.reconnect()
         if own.listener is not None:  # a process that cannot accept connections makes none
             # These come last. A new connection would show that they have not exited after all.
             exited = [node_id for node_id in self._state.live.ids if node_id in self.exits]

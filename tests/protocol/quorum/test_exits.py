@@ -66,3 +66,12 @@ def test_unverified_address_is_pinged_and_not_connected_to():
     verified.append(PEER.peer)
     exits.watch([PEER], (), RETRY_DELAY + 0.01)
     assert [attempt.listener for attempt in exits.wanted] == [PEER.listener]
+
+
+def test_watches_are_replaced_after_a_change_of_address():
+    exits = watching(TcpEvent.OPENED)
+    (old,) = exits.wanted
+    exits.reconnect()
+    exits.watch([PEER], (), 1.0)
+    assert not exits.is_connected(PEER.node_id)
+    assert [attempt == old for attempt in exits.wanted] == [False]
