@@ -13,6 +13,7 @@ import gossipgroups as gg
 from gossipgroups.jobs.api.identity import identify
 from gossipgroups.jobs.rules.clashes import clash
 from tests.jobs.api.test_jobs import HOSTS, cluster, warnings_in  # noqa: F401 - a fixture
+from tests.support.waiting import wait_until
 
 # ruff: noqa: F811
 
@@ -186,3 +187,18 @@ async def test_function_may_follow_another_whose_call_has_ended(cluster, autojum
 
     await cluster.start("a", calls)
     assert cluster.starts == ["a"]
+
+
+@pytest.mark.long
+def test_cancelled_job_in_a_thread_may_be_replaced_at_once(own_runtime_directory):
+    def work(generation, stop):
+        generations.append(generation)
+        stop.wait()
+
+    generations = []
+    with gg.get_coordinator("gossip:///reload") as coordinator:
+        coordinator.join_group("g", create=True).get()
+        for generation in range(4):
+            job = gg.start_in_one(coordinator, "g", partial(work, generation))
+            wait_until(lambda generation=generation: generation in generations, "the job runs")
+            job.cancel()
