@@ -193,7 +193,7 @@ def test_lanes_show_owners_and_overlap(browser, tmp_path) -> None:
     canvas = browser.find_element("css selector", ".job canvas")
     browser.execute_script("arguments[0].scrollIntoView()", canvas)
     ActionChains(browser).move_to_element(canvas).perform()
-    assert re.fullmatch(r"shard 2\d at \S+ s: node\d", canvas.get_attribute("title"))
+    assert re.fullmatch(r"shard 2\d at \S+ s: node\d( and node\d)?", canvas.get_attribute("title"))
     assert console_messages(browser) == []
 
 

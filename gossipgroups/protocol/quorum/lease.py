@@ -83,7 +83,7 @@ class Lease:
         if not is_acked:
             self._streak.clear()
         elif begun < self._resumed_at:
-            # Its real age is unknown. It must still count, or a process that keeps stalling could never renew.
+            # Its real age is unknown. It must count, or a process that keeps stalling could never renew.
             credited_at = begun + GRACE_PERIODS * self._period - self._duration
             self._acked_at[target] = max(credited_at, self._acked_at.get(target, -inf))
         else:
