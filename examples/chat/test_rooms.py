@@ -8,7 +8,7 @@ from tempfile import NamedTemporaryFile
 from hypothesis import example, given, settings
 
 import gossipgroups as gg
-from gossipgroups.testing import Partition, Schedule, Wait
+from gossipgroups.testing import Heal, Partition, Pause, Resume, Schedule, Step, Wait
 from gossipgroups.testing.strategies import PATIENT, schedules
 
 from . import rooms
@@ -17,9 +17,14 @@ from .store import Store
 HOSTS = ("alpha", "beta", "gamma")
 
 
+def wake_up_cut_off(host: str) -> tuple[Step, ...]:
+    """Pause a host until its shards have moved, and resume it where it cannot learn of that."""
+    return Pause(host), Partition({host}), Wait(30), Resume(host), Wait(3), Heal(), Wait(5)
+
+
 @settings(PATIENT, max_examples=10)
 @given(schedules(HOSTS, most=4))
-@example(Schedule(HOSTS, (Partition({"alpha"}), Wait(30))))
+@example(Schedule(HOSTS, tuple(step for host in HOSTS for step in wake_up_cut_off(host))))
 def test_acknowledged_posts_keep_their_numbers(schedule: Schedule) -> None:
     ids = map(str, count())
     acknowledged: dict[str, int] = {}
