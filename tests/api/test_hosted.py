@@ -238,7 +238,8 @@ async def test_member_that_hangs_does_not_block_requests_to_its_neighbour(autoju
         assert (await b.ask("g", "t", to="m1", timeout=1)).values == {"m1": "well"}
 
 
-async def test_hosted_members_neither_own_jobs_nor_delay_a_takeover(autojump_clock):
+@pytest.mark.parametrize(("silent", "seconds"), [(False, 2), (True, 27)], ids=["crashed process", "lost machine"])
+async def test_hosted_members_neither_own_jobs_nor_delay_a_takeover(autojump_clock, silent, seconds):
     async def serve(name, shard):
         owners[shard] = name
         await trio.sleep_forever()
@@ -255,8 +256,8 @@ async def test_hosted_members_neither_own_jobs_nor_delay_a_takeover(autojump_clo
             nursery.start_soon(call, coordinator)
         await trio.sleep(10)
         assert sorted(owners.values()) == list("aabbcc")
-        network.crash("c", silent=True)
-        await trio.sleep(6)
+        network.crash("c", silent=silent)
+        await trio.sleep(seconds)
         assert sorted(owners.values()) == list("aaabbb")
 
 
