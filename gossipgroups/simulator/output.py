@@ -13,6 +13,7 @@ from gossipgroups.formatting.text import counted, printable
 from gossipgroups.parsing import format_field, is_duration
 from gossipgroups.simulator.figures import Figures
 from gossipgroups.simulator.jobs import JobFigures, JobSummary, Spans
+from gossipgroups.simulator.naming import MAX_LISTED, listed, name_ranges, name_targets
 from gossipgroups.simulator.result import COORDINATORS, ENGINES, Result
 from gossipgroups.simulator.scenario import GROUP, Phase, Scenario, node_name
 from gossipgroups.simulator.summary import Summary
@@ -40,15 +41,14 @@ WIDTH = 80
 LEGEND = (
     "Delay: from the cause to each callback. Unconverged: callbacks delivered at the deadline, before all "
     "nodes agreed. False leaves: leave callbacks that no fault explains. Recovery: from the fault's last "
-    "action until every view is correct. Traffic is UDP; the peak is the busiest second of any node."
+    "action until every view is correct. Traffic is UDP: the mean until recovery, and the busiest second "
+    "of any node in the whole phase."
 )
 JOB_LEGEND = (
     "Idle: no host ran the shard, or its host was paused. Overlap: several hosts ran it. Max is the longest "
     "interval in seconds (> if one outlasted the run), and total is in shard-seconds. Moves: starts on "
     "another host than before."
 )
-MAX_LISTED = 8
-"""The text lists this many nodes, seeds, groups, jobs or exceptions. The JSON has more."""
 
 
 def describe(scenario: Scenario) -> str:
@@ -86,13 +86,9 @@ def _milliseconds(latency: Uniform) -> str:
     )
 
 
-def _is_fault(phase: Phase) -> bool:
-    return bool(phase.outages) and phase.start >= 0
-
-
 def _title(phase: Phase) -> str:
     """Return a phase's title, preceded by its time if it is a fault."""
-    return f"at {phase.start:g} s: {phase.title}" if _is_fault(phase) else phase.title
+    return f"at {phase.start:g} s: {phase.title}" if phase.is_fault else phase.title
 
 
 def _number(value: float | None, scale: float = 1.0) -> str:
@@ -136,29 +132,12 @@ def _names(slots: Iterable[int]) -> list[str]:
     return [node_name(slot) for slot in sorted(slots)]
 
 
-def listed(items: Sequence[object]) -> str:
-    """List the first few items."""
-    text = ", ".join(map(str, items[:MAX_LISTED]))
-    return f"{text}, ..." if len(items) > MAX_LISTED else text
-
-
 def _late(figures: Figures) -> str:
     return f" ({figures.late_leaves:,} late)" if figures.late_leaves else ""
 
 
-def _ranges(slots: Iterable[int]) -> list[str]:
-    """Name the slots as a fault's target does, such as node1-8."""
-    runs: list[list[int]] = []
-    for slot in sorted(slots):
-        if runs and slot == runs[-1][-1] + 1:
-            runs[-1].append(slot)
-        else:
-            runs.append([slot])
-    return [f"{node_name(run[0])}-{run[-1] + 1}" if len(run) > 1 else node_name(run[0]) for run in runs]
-
-
 def _evicted(figures: Figures) -> str:
-    text = f"({listed(_ranges(figures.evicted))})"
+    text = f"({listed(name_ranges(figures.evicted))})"
     if figures.runs == 1:
         return text
     seeds = sorted(figures.evicted_in_seeds)
@@ -169,7 +148,7 @@ def _evicted(figures: Figures) -> str:
 def _explain_leaves(phase: Phase, sides: dict[str, Figures]) -> Iterator[str]:
     """Say what caused a phase's leaves, and which side dropped members whose process had not exited."""
     total = _total(sides)
-    if not sides or not (total.leave_callbacks or _is_fault(phase)):
+    if not sides or not (total.leave_callbacks or phase.is_fault):
         return
     text = counted(total.leave_callbacks, "leave callback")
     if total.false_leaves:
@@ -273,7 +252,9 @@ def _group_lines(scenario: Scenario, summary: Summary) -> Iterator[str]:
     line = _aligner([*headings, *(cells for sides in rows for cells in sides.values())])
     yield from ((" " * 10 + line(heading)).rstrip() for heading in headings)
     for phase, sides, cells in zip(scenario.phases, summary, rows, strict=True):
-        yield _title(phase)
+        yield from wrap(
+            _title(phase) + name_targets(phase), WIDTH, subsequent_indent="    ", break_on_hyphens=False
+        )
         yield from (f"  {side:8}{line(cells[side])}" for side in sides)
         for sentence in _explain_leaves(phase, sides):
             yield from wrap(
@@ -309,7 +290,8 @@ def table(scenario: Scenario, summary: Summary, source: str) -> Table:
         for index, (side, figures) in enumerate(sides.items()):
             leaves = f"{figures.leave_callbacks:,}{_late(figures)}"
             evicted = f"{len(figures.evicted):,} {_evicted(figures)}" if figures.evicted else "0"
-            rows.append(("" if index else _title(phase), side, *cells[side], leaves, evicted))
+            title = "" if index else _title(phase) + name_targets(phase)
+            rows.append((title, side, *cells[side], leaves, evicted))
     columns = ("phase", "side", *_headings(COLUMNS), "leaves", "live members that it dropped")
     return Table(source, columns, tuple(rows))
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from math import ceil
 from typing import Any, get_args
 
+from gossipgroups.simulator.naming import name_targets
 from gossipgroups.simulator.scenario import GROUP, Scenario, node_name
 from gossipgroups.simulator.summary import Traffic
 from gossipgroups.simulator.views import State
@@ -42,7 +43,7 @@ class Recording:
     def json(self) -> dict[str, Any]:
         """Return the data that `run.js` plays."""
         scenario = self._scenario
-        chapters = [(self._ms(phase.start), phase.title) for phase in scenario.phases]
+        chapters = [(self._ms(phase.start), phase.title + name_targets(phase)) for phase in scenario.phases]
         chapters += [
             (self._ms(phase.end), f"end of: {phase.title}")
             for phase in scenario.phases

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from array import array
+from collections.abc import Iterable
 from math import ceil, floor
 
 from gossipgroups.simulator.figures import Figures
@@ -34,7 +35,11 @@ class Traffic:
         window = slice(first + self._warm_up, last + self._warm_up)
         figures.datagrams += sum(self.datagrams[slot][window])
         figures.sent_bytes += sum(self.sent_bytes[slot][window])
-        figures.peak_bytes = max(figures.peak_bytes, *self.sent_bytes[slot][window])
+
+    def find_peak(self, slots: Iterable[int], first: int, last: int) -> int:
+        """Return the most bytes that any of these nodes sent in a second, from `first` to `last` - 1."""
+        window = slice(first + self._warm_up, last + self._warm_up)
+        return max(max(self.sent_bytes[slot][window]) for slot in slots)
 
 
 class _Uptimes:
@@ -62,10 +67,12 @@ def summarise(scenario: Scenario, views: Views, traffic: Traffic, seed: int | No
     """Return the figures of a finished run. Sides without a running node are omitted."""
     views.advance(scenario.duration)
     uptimes = _Uptimes(scenario)
+    everyone = list(range(scenario.slots))
     summary: Summary = []
     for index, (phase, until) in enumerate(zip(scenario.phases, scenario.window_ends(), strict=True)):
         sides = {}
-        for side, slots in _divide(uptimes.running_slots(phase.start, until), phase).items():
+        running_by_side = _divide(uptimes.running_slots(phase.start, until), phase)
+        for side, slots in running_by_side.items():
             is_affected = phase.slots.issuperset(slots)
             figures = sides[side] = views.figures[index, is_affected]
             figures.nodes = len(slots)
@@ -86,6 +93,12 @@ def summarise(scenario: Scenario, views: Views, traffic: Traffic, seed: int | No
             for slot in slots:
                 figures.node_seconds += uptimes.between(slot, first, min(last, scenario.duration))
                 traffic.charge(figures, slot, first, last)
+
+            # The peaks cover every node and second, as the page's chart does: shards move after the views
+            # have recovered, and a node that counts as down still sends while it stops.
+            senders = everyone if len(running_by_side) == 1 else _divide(everyone, phase)[side]
+            next_phase = floor(until) if until < scenario.duration else ceil(until)
+            figures.peak_bytes = traffic.find_peak(senders, first, max(first + 1, next_phase))
         summary.append(sides)
     return summary
 

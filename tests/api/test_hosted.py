@@ -238,7 +238,9 @@ async def test_member_that_hangs_does_not_block_requests_to_its_neighbour(autoju
         assert (await b.ask("g", "t", to="m1", timeout=1)).values == {"m1": "well"}
 
 
-@pytest.mark.parametrize(("silent", "seconds"), [(False, 2), (True, 27)], ids=["crashed process", "lost machine"])
+@pytest.mark.parametrize(
+    ("silent", "seconds"), [(False, 2), (True, 27)], ids=["crashed process", "lost machine"]
+)
 async def test_hosted_members_neither_own_jobs_nor_delay_a_takeover(autojump_clock, silent, seconds):
     async def serve(name, shard):
         owners[shard] = name

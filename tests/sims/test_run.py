@@ -6,7 +6,7 @@ import json
 import re
 import subprocess
 import sys
-from math import inf
+from math import ceil, inf
 from pathlib import Path
 
 import pytest
@@ -17,6 +17,7 @@ from hypothesis import strategies as st
 from gossipgroups import Config, InvalidValue
 from gossipgroups.simulator.document import build, read
 from gossipgroups.simulator.figures import Delays
+from gossipgroups.simulator.naming import name_targets
 from gossipgroups.simulator.output import describe
 from gossipgroups.simulator.summary import Traffic, summarise
 from gossipgroups.simulator.views import Views
@@ -262,6 +263,55 @@ def test_callbacks_are_timed_from_their_cause_on_each_side() -> None:
     assert others.false_leaves == affected.false_leaves == 0
 
 
+@pytest.mark.parametrize(
+    "faults",
+    [
+        "--cut node3:2s@1s",
+        "--stop node3@1s",
+        "--kill 1:1s@0.5s --add 1@3.5s",
+        "--cut 1:3s@0s --pause node1:1s@1s",
+        "--restart all@1s --duration 14.5s",
+    ],
+)
+def test_peaks_cover_every_node_and_second(faults) -> None:
+    scenario = scenario_of(f"--nodes 3 --preset local {faults}")
+    views = Views(scenario, everyone_joins=False)  # so that the empty views recover at once
+    for second in range(-scenario.warm_up, ceil(scenario.duration)):
+        for slot in range(scenario.slots):
+            traffic = Traffic(scenario)
+            traffic.add(second, slot, 1, 900)
+            summary = summarise(scenario, views, traffic)
+            peak = max(figures.peak_bytes for sides in summary for figures in sides.values())
+            assert peak == 900, (second, slot)
+
+
+def test_peak_after_the_recovery_belongs_to_its_side_and_leaves_the_mean_alone() -> None:
+    _, steady, pause = summary_of("--pause node3:1s@10s", [])
+    assert {side: figures.peak_bytes for side, figures in pause.items()} == {"affected": 0, "others": 900}
+    assert (pause["others"].rate(pause["others"].sent_bytes), steady["all"].peak_bytes) == (100, 100)
+
+
+def test_peak_is_not_blamed_on_the_phase_that_ends_in_its_second() -> None:
+    _, steady, kill = summary_of("--kill node3@12.5s", [])
+    assert (steady["all"].peak_bytes, kill["others"].peak_bytes) == (100, 900)
+
+
+@pytest.mark.parametrize(
+    ("fault", "suffix"),
+    [
+        ("--cut 4:60s", " (node13-16)"),
+        ("--kill 25%", " (node13-16)"),
+        ("--add 2", " (node17-18)"),
+        ("--zones 8 --pause zone2", " (node2, node10)"),
+        ("--kill node3,node5-6", ""),
+        ("--duration 5s", ""),
+    ],
+)
+def test_fault_names_its_nodes_unless_its_title_does(fault, suffix) -> None:
+    start_up, *_, last = scenario_of(fault).phases
+    assert (name_targets(start_up), name_targets(last)) == ("", suffix)
+
+
 def test_false_leave_is_counted_and_its_rejoin_is_not_timed() -> None:
     others = summary_of("--pause node3:1s@10s", [(12, 0, 1, False), (13, 0, 1, True)])[2]["others"]
     assert (others.false_leaves, others.leaves.longest, others.joins.longest) == (1, None, None)
@@ -394,7 +444,7 @@ def test_summary_fits_one_screen() -> None:
     ).stdout.splitlines()
     assert len(lines) <= 24
     assert max(map(len, lines)) <= 80
-    assert "at 10 s: cut [b]x[/b] for 20 s" in lines
+    assert "at 10 s: cut [b]x[/b] for 20 s (node1, node3)" in lines
 
 
 @pytest.mark.extended

@@ -170,6 +170,24 @@ def test_evictions_are_in_the_table(browser, page) -> None:
     assert not browser.find_element("id", "shards").is_displayed()
 
 
+def test_report_names_the_cut_nodes_and_has_the_peak_of_its_chart(browser, tmp_path) -> None:
+    flags = "simulate --nodes 3 --shards 8 --majority --cut 1:14s@1s --duration 20s --html"
+    assert CliRunner().invoke(gossipgroups, [*flags.split(), str(tmp_path / "run.html")]).exit_code == 0
+    visit(browser, (tmp_path / "run.html").as_uri())
+    rows = browser.execute_script(
+        "return [...document.querySelector('tbody').rows].map(row => [...row.cells].map(td => td.innerText))"
+    )
+    assert rows[2][:2] == ["at 1 s: cut 1 node for 14 s (node3)", "affected"]
+    assert "cut 1 node for 14 s (node3)" in browser.find_element("id", "chapters").text
+    browser.execute_script(
+        "window.labels = []; find('timeline').getContext('2d').fillText = (text) => labels.push(text)"
+    )
+    emulate(browser, 900, 900)  # redraws the chart
+    WebDriverWait(browser, WAIT, 0.02).until(lambda _: browser.execute_script("return labels.length"))
+    top = browser.execute_script("return labels[labels.findIndex(text => text.startsWith('kB/s')) + 1]")
+    assert top == max((row[-3] for row in rows), key=float)
+
+
 def lane_colours(browser, section: int, seconds: float) -> list[str]:
     """Return the colour of each pixel row of a section's lanes at a time."""
     script = """

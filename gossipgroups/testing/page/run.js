@@ -100,7 +100,9 @@
     const highest = Math.max(...columns.map(([, faint]) => faint)) || 1;
     const bottom = top + TITLE + PLOT;
     label(context, title, LEFT + 4, top + TITLE - 10, "left", plotWidth());
-    label(context, highest.toLocaleString("en", { maximumSignificantDigits: 3 }), LEFT - 6, bottom - PLOT + 5, "right");
+    // Rounded as in the summary's tables, which keep all integer digits.
+    const digits = highest < 100 ? { maximumSignificantDigits: 3 } : { maximumFractionDigits: 0 };
+    label(context, highest.toLocaleString("en", digits), LEFT - 6, bottom - PLOT + 5, "right");
     label(context, "0", LEFT - 6, bottom - 5, "right");
     for (let tick = 1; tick < highest; tick *= 10) {
       const height = (scale(tick) / scale(highest)) * PLOT;
