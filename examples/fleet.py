@@ -7,7 +7,6 @@ gossipgroups ask agents add-tenant '"acme"' --to ada
 import argparse
 import asyncio
 import itertools
-import signal
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
@@ -79,8 +78,6 @@ class Agent:
 
 
 async def main(name: str, skills: list[str], url: str) -> None:
-    if task := asyncio.current_task():
-        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
     async with gg.get_coordinator(url, name) as coordinator:
         await Agent(coordinator, skills).run(lambda tenant, done: print(f"{tenant}: {done} done", flush=True))
 
@@ -90,5 +87,5 @@ if __name__ == "__main__":
     parser.add_argument("name", help="this agent's member id")
     parser.add_argument("skills", nargs="+", choices=SKILLS, help="the tasks that it accepts")
     parser.add_argument("--url", default="gossip://", help="the cluster (default: %(default)s)")
-    with suppress(KeyboardInterrupt, asyncio.CancelledError):
+    with suppress(KeyboardInterrupt):
         asyncio.run(main(**vars(parser.parse_args())))

@@ -11,6 +11,7 @@ from contextlib import asynccontextmanager
 import uvicorn
 
 from gossipgroups.api.arguments import Name
+from gossipgroups.api.termination import is_default
 from gossipgroups.calling.advertising import START_CHECK_INTERVAL
 from gossipgroups.calling.log import logger
 from gossipgroups.errors import InvalidValue
@@ -61,7 +62,8 @@ async def serving(
 def _can_signal_host() -> bool:
     """Without a handler, as in a test, the signal would kill the process."""
     is_main_thread = threading.current_thread() is threading.main_thread()
-    return is_main_thread and callable(signal.getsignal(signal.SIGTERM))
+    handler = signal.getsignal(signal.SIGTERM)
+    return is_main_thread and callable(handler) and not is_default(handler)
 
 
 async def _serve(server: uvicorn.Server, group: Name) -> None:

@@ -16,6 +16,8 @@ from types import FrameType
 
 import uvicorn
 
+from gossipgroups.api.termination import is_default
+
 Listener = Callable[[int, FrameType | None], object]
 
 
@@ -75,6 +77,8 @@ class _SharedHandler:
 
     def _previous_needs_signal(self) -> bool:
         """The program's own handler or another server's does. A default would skip the program's cleanup."""
+        if is_default(self._previous):
+            return False
         if isinstance(getattr(self._previous, "__self__", None), asyncio.AbstractEventLoop):
             return False  # uvloop has learnt of the signal through its wake-up descriptor
         # Python's and asyncio's defaults for Ctrl-C are callable too.

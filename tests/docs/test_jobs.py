@@ -29,7 +29,7 @@ def test_sigterm_hands_the_single_job_over(tmp_path):
             assert new_lines() == []
             old.terminate()
             wait_until(lambda: new_lines() == sent, new_lines)
-            assert (old.wait(LIMIT), old_lines()) == (0, sent)
+            assert (old.wait(LIMIT), old_lines()) == (-signal.SIGTERM, sent)
 
 
 def test_threaded_workers_share_the_shards_and_save_them_on_sigterm(tmp_path):
@@ -44,7 +44,7 @@ def test_threaded_workers_share_the_shards_and_save_them_on_sigterm(tmp_path):
     ):
         wait_until(lambda: (running(a_lines), running(b_lines)) == (4, 4), a_lines)
         a.terminate()
-        assert (a.wait(LIMIT), running(a_lines)) == (0, 0)
+        assert (a.wait(LIMIT), running(a_lines)) == (-signal.SIGTERM, 0)
         wait_until(lambda: running(b_lines) == 8, b_lines)
 
 

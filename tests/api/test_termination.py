@@ -1,0 +1,326 @@
+"""SIGTERM during a coordinator's block, in real processes."""
+
+import asyncio
+import os
+import signal
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from queue import SimpleQueue
+from textwrap import dedent
+
+import pytest
+import trio
+
+import gossipgroups as gg
+from gossipgroups.testing import SimulatedNetwork
+from tests.support.process import Process
+from tests.support.waiting import LIMIT, address_of
+
+pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="needs the signals of Unix")
+
+KILLED = -signal.SIGTERM
+PRELUDE = """
+import os, signal, sys, threading, time
+import gossipgroups as gg
+
+def say(text):
+    print(text, flush=True)
+
+def new(name="a", options=""):
+    return gg.get_coordinator(f"gossip://{os.environ['SEED']}?preset=local{options}", name)
+
+def job(stop):
+    say("running")
+    stop.wait()
+    time.sleep(0.1)
+    print("cleaned up")  # it stays in the buffer
+
+def hung_job(stop):
+    say("running")
+    stop.wait()
+    say("cleaning up")
+    threading.Event().wait()
+
+def run(coordinator, function=job):
+    coordinator.join_group("g").get()
+    gg.start_in_one(coordinator, "g", function).get()
+
+async def serve(coordinator, sleep):
+    async def job():
+        try:
+            say("running")
+            await sleep(1000)
+        finally:
+            print("cleaned up")
+
+    await coordinator.join_group("g")
+    await gg.run_in_one(coordinator, "g", job)
+"""
+THREADS = """
+with new() as coordinator:
+    try:
+        run(coordinator)
+    finally:
+        print("block ended")
+say("went on")
+"""
+ASYNCIO = """
+import asyncio, {loop}
+async def main():
+    async with new() as coordinator:
+        try:
+            await serve(coordinator, asyncio.sleep)
+        finally:
+            print("block ended")
+    say("went on")
+{loop}.run(main())
+"""
+TRIO = """
+import trio
+async def main():
+    async with gg.open_coordinator("a", seeds=os.environ["SEED"], isolation="{isolation}") as coordinator:
+        try:
+            await serve(coordinator, trio.sleep)
+        finally:
+            print("block ended")
+    say("went on")
+trio.run(main)
+"""
+PROGRAMS = {
+    "threads": THREADS,
+    "asyncio": ASYNCIO.format(loop="asyncio"),
+    "uvloop": ASYNCIO.format(loop="uvloop"),
+    "trio": TRIO.format(isolation="thread"),
+    "trio task": TRIO.format(isolation="task"),
+}
+
+
+@pytest.fixture
+def seed():
+    with gg.get_coordinator("gossip://?preset=local", "seed", seeds=()) as coordinator:
+        coordinator.create_group("g").get(LIMIT)
+        yield coordinator
+
+
+@pytest.fixture
+def leaves(seed):
+    reasons = SimpleQueue()
+    seed.watch_leave_group("g", lambda event: reasons.put(event.reason))
+    return reasons
+
+
+@pytest.fixture
+def start(seed):
+    """Return a function that starts a program, and waits until it is running."""
+    processes = []
+
+    def start(program, *launcher):
+        environment = os.environ | {"SEED": str(address_of(seed)), "PYTHONUNBUFFERED": ""}
+        processes.append(Process(*launcher, sys.executable, "-c", PRELUDE + dedent(program), env=environment))
+        processes[-1].line("running")
+        return processes[-1]
+
+    yield start
+    for process in processes:
+        process.kill()
+
+
+@pytest.fixture
+def _default_action():
+    previous = signal.signal(signal.SIGTERM, signal.SIG_DFL)
+    yield
+    signal.signal(signal.SIGTERM, previous)
+
+
+def unseeded(name="a"):
+    return gg.get_coordinator("gossip://?preset=local", name, seeds=())
+
+
+def current_handler():
+    return signal.getsignal(signal.SIGTERM)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("kind", PROGRAMS)
+def test_job_cleans_up_and_member_leaves_before_the_signal_ends_the_process(start, leaves, kind):
+    if kind == "uvloop":
+        pytest.importorskip("uvloop")
+    assert start(PROGRAMS[kind]).stop() == (KILLED, "cleaned up\nblock ended", "")
+    assert leaves.get(timeout=LIMIT) == "left"
+
+
+@pytest.mark.long
+def test_all_coordinators_stop_although_the_program_stays_in_its_block(start, leaves):
+    program = """
+        (other := new("b")).start()
+        other.join_group("g").get()
+        with new() as coordinator:
+            with new("inner"):
+                pass
+            threading.Thread(target=run, args=[coordinator], daemon=True).start()
+            time.sleep(1000)
+    """
+    assert start(program).stop() == (KILLED, "cleaned up", "")
+    assert [leaves.get(timeout=LIMIT) for _ in "ab"] == ["left", "left"]
+
+
+@pytest.mark.long
+def test_blocked_event_loop_delays_the_end_only_by_the_drain_timeout(start, leaves):
+    program = """
+        import asyncio
+        async def block(seconds):
+            time.sleep(seconds)
+        async def main():
+            async with new(options="&drain_timeout=0.2") as coordinator:
+                await serve(coordinator, block)
+        asyncio.run(main())
+    """
+    status, output, errors = start(program).stop()
+    assert (status, output) == (KILLED, "")
+    assert "job" in errors
+    assert leaves.get(timeout=LIMIT) == "left"
+
+
+HANGING = """
+with new(options="&drain_timeout=1000") as coordinator:
+    run(coordinator, hung_job)
+"""
+
+
+@pytest.mark.long
+def test_second_signal_ends_a_cleanup_that_hangs(start):
+    process = start(HANGING)
+    process.popen.terminate()
+    process.line("cleaning up")
+    assert process.stop() == (KILLED, "", "")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("signals", [1, 2])
+def test_first_process_of_a_container_exits(start, signals):
+    launcher = "unshare", "--pid", "--fork", "--kill-child"
+    if sys.platform != "linux" or subprocess.run([*launcher, "true"], check=False).returncode:
+        pytest.skip("needs a PID namespace")
+    # The launcher passes no signals on, and the kernel treats those from inside the namespace alike.
+    sender = """
+def send():
+    while os.read(0, 1):
+        os.kill(1, signal.SIGTERM)
+threading.Thread(target=send, daemon=True).start()
+"""
+    process = start(sender + (THREADS if signals == 1 else HANGING), *launcher)
+    process.send_line("")
+    process.line("cleaned up" if signals == 1 else "cleaning up")
+    if signals == 2:
+        process.send_line("")
+    assert process.end()[0] == 128 + signal.SIGTERM
+
+
+@pytest.mark.long
+def test_signal_ends_a_start_that_waits_for_its_seed(start):
+    program = """
+        import socket
+        silent = socket.socket(type=socket.SOCK_DGRAM)
+        silent.bind(("127.0.0.1", 0))
+        threading.Thread(target=lambda: (silent.recv(1), say("running")), daemon=True).start()
+        with gg.get_coordinator(f"gossip://127.0.0.1:{silent.getsockname()[1]}?join_timeout=1000"):
+            say("started")
+    """
+    assert start(program).stop() == (KILLED, "", "")
+
+
+@pytest.mark.long
+def test_forked_child_has_the_default_action_from_its_first_moment(start):
+    program = """
+        import warnings
+        warnings.simplefilter("ignore", DeprecationWarning)
+        with new() as coordinator:
+            for _ in range(20):
+                if (child := os.fork()) == 0:
+                    time.sleep(20)
+                    os._exit(0)
+                os.kill(child, signal.SIGTERM)
+                assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == -signal.SIGTERM
+            run(coordinator)
+    """
+    assert start(program).stop() == (KILLED, "cleaned up", "")
+
+
+@pytest.mark.long
+def test_later_handler_that_calls_its_predecessor_decides_alone(start):
+    program = """
+        def handle(number, frame):
+            if callable(previous):
+                previous(number, frame)
+            sys.exit(3)
+        with new() as coordinator:
+            previous = signal.signal(signal.SIGTERM, handle)
+            run(coordinator)
+    """
+    assert start(program).stop() == (3, "cleaned up", "")
+
+
+@pytest.mark.long
+def test_handler_that_is_put_back_after_the_block_acts_as_the_default(start):
+    program = """
+        with new():
+            previous = signal.signal(signal.SIGTERM, print)
+        signal.signal(signal.SIGTERM, previous)
+        say("running")
+        time.sleep(1000)
+    """
+    assert start(program).stop() == (KILLED, "", "")
+
+
+@pytest.mark.usefixtures("_default_action")
+class TestHandler:
+    def test_lasts_from_the_first_block_to_the_last(self):
+        first, second = unseeded().__enter__(), unseeded("b").__enter__()
+        with pytest.raises(gg.CoordinatorClosed, match="already started"), second:
+            pass
+        first.__exit__()
+        assert callable(current_handler())
+        second.__exit__()
+        assert current_handler() == signal.SIG_DFL
+
+    @pytest.mark.parametrize("handler", [print, signal.SIG_IGN])
+    def test_of_the_program_stays(self, handler):
+        with unseeded():
+            signal.signal(signal.SIGTERM, handler)
+        with unseeded():
+            assert current_handler() == handler
+        assert current_handler() == handler
+
+    def test_of_an_asyncio_loop_outlasts_the_block(self):
+        async def main():
+            async with unseeded():
+                asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, print)
+                handler = current_handler()
+            assert current_handler() is handler
+
+        asyncio.run(main())
+
+    async def test_returns_after_a_signal_receiver_of_trio(self):
+        async with gg.open_coordinator("a", seeds=()):
+            ours = current_handler()
+            with trio.open_signal_receiver(signal.SIGTERM):
+                assert current_handler() is not ours
+            assert current_handler() is ours
+        assert current_handler() == signal.SIG_DFL
+
+    def test_is_not_installed_by_start_or_by_another_thread(self):
+        def enter():
+            with unseeded():
+                return current_handler()
+
+        (coordinator := unseeded()).start()
+        with ThreadPoolExecutor() as pool:
+            handler = pool.submit(enter).result()
+        coordinator.stop()
+        assert handler == signal.SIG_DFL
+
+    async def test_is_not_installed_by_a_simulation(self, autojump_clock):
+        with SimulatedNetwork(seed=1):
+            async with gg.open_coordinator("a", bind="10.0.0.1:7946", seeds=()):
+                assert current_handler() == signal.SIG_DFL
