@@ -275,9 +275,9 @@ def test_callbacks_are_timed_from_their_cause_on_each_side() -> None:
 )
 def test_peaks_cover_every_node_and_second(faults) -> None:
     scenario = scenario_of(f"--nodes 3 --preset local {faults}")
-    views = Views(scenario, everyone_joins=False)  # so that the empty views recover at once
     for second in range(-scenario.warm_up, ceil(scenario.duration)):
         for slot in range(scenario.slots):
+            views = Views(scenario, everyone_joins=False)  # so that the empty views recover at once
             traffic = Traffic(scenario)
             traffic.add(second, slot, 1, 900)
             summary = summarise(scenario, views, traffic)
