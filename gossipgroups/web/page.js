@@ -6,11 +6,16 @@
   const find = (id) => document.getElementById(id);
   const TIMEOUT = 15000; // milliseconds without a heartbeat after which the connection counts as lost
   const RETRY = 2000;
+  // A proxy that strips a prefix may serve the page without the final slash, which relative addresses need.
+  const BASE = location.origin + location.pathname.replace(/\/?$/, "/");
+  const IN_MEMBERS = "; the link “members” below has all";
+  const IN_JOBS = "; “gossipgroups jobs --all” lists all";
   const BAD = new Set(["NodeFailed", "AddressUnreachable", "DeclaredDead", "Isolated"]);
   const RIGHT_TO_LEFT = /((?:[\u0590-\u08ff\ufb1d-\ufdff\ufe70-\ufefc] ?)*[\u0590-\u08ff\ufb1d-\ufdff\ufe70-\ufefc])/;
 
   let source = null;
-  let lastSeenAt = 0;
+  let openedAt = 0;
+  let lastSeenAt = Date.now();
   let retry = null;
   let newestShown = null;
   const shown = {}; // last rendered content per section, to skip unchanged sections
@@ -32,74 +37,86 @@
     return element;
   };
   const within = (element, ...children) => (element.append(...children), element);
+  // A redraw replaces the elements, so those with a `data-id` get back what the reader did to them.
   const draw = (id, content, children) => {
-    const text = JSON.stringify(content);
-    if (shown[id] !== text) find(id).replaceChildren(...children(content));
+    const text = JSON.stringify([content, new Date().toDateString()]); // times get their date after midnight
+    if (shown[id] === text) return;
     shown[id] = text;
+    const section = find(id);
+    const parts = () => [...section.querySelectorAll("[data-id]")];
+    const stateOf = (part) => ({ isOpen: part.open, top: part.scrollTop, hasFocus: part.contains(document.activeElement) });
+    const states = new Map(parts().map((part) => [part.dataset.id, stateOf(part)]));
+    const { scrollTop } = section;
+    section.replaceChildren(...children(content));
+    for (const part of parts()) {
+      const { isOpen, top, hasFocus } = states.get(part.dataset.id) ?? {};
+      if (isOpen) part.open = true;
+      if (top) part.scrollTop = top;
+      if (hasFocus) (part.querySelector("summary") ?? part).focus({ preventScroll: true });
+    }
+    section.scrollTop = scrollTop;
   };
   const count = (number, one, many = `${one}s`) => `${number.toLocaleString("en")} ${number === 1 ? one : many}`;
   const duration = (seconds) => (seconds < 1 ? `${+(seconds * 1000).toFixed(1)}\u00a0ms` : `${seconds}\u00a0s`);
-  const more = (hidden, what) => (hidden > 0 ? [make("p", `and ${count(hidden, `more ${what}`)}`, { class: "faint" })] : []);
+  const more = (hidden, what, where = "") =>
+    hidden > 0 ? [make("p", `and ${count(hidden, `more ${what}`)}${where}`, { class: "faint" })] : [];
+  const timeOf = (date) => {
+    const isToday = date.toDateString() === new Date().toDateString();
+    const day = isToday ? "" : `${date.toLocaleDateString("en-GB", { day: "numeric", month: "short" })} `;
+    return day + date.toLocaleTimeString("en-GB");
+  };
   const clock = (seconds) => {
     const date = new Date(seconds * 1000);
-    const isToday = date.toDateString() === new Date().toDateString();
-    const time = make("time", date.toLocaleTimeString("en-GB"), { datetime: date.toISOString() });
-    if (!isToday) time.prepend(`${date.toLocaleDateString("en-GB", { day: "numeric", month: "short" })} `);
-    return time;
+    return make("time", timeOf(date), { datetime: date.toISOString() });
   };
 
-  const node = ({ name, address, status, busy }) =>
+  const statusOf = ({ status, busy, departed_at }) => {
+    if (status === "alive") return [];
+    const label = make("span", busy ? "busy" : status, { class: "status" });
+    if (departed_at) label.append(status === "dead" ? " since " : " at ", clock(departed_at));
+    return [label];
+  };
+
+  const node = (row) =>
     within(
-      make("li", "", { "data-status": status }),
-      make("span", name),
-      make("span", address, { class: "faint" }),
-      ...(status === "alive" ? [] : [make("span", busy ? "busy" : status, { class: "status" })]),
+      make("li", "", { "data-status": row.status }),
+      make("span", row.name),
+      make("span", row.address, { class: "faint" }),
+      ...statusOf(row),
+      ...(row.earlier_failures ? [make("span", count(row.earlier_failures, "earlier failure"), { class: "faint" })] : []),
     );
 
-  const member = ({ member_id, capabilities, status, busy }) =>
+  const member = (row) =>
     within(
-      make("li", "", { "data-status": status }),
-      make("span", member_id),
-      ...(status === "alive" ? [] : [make("span", busy ? "busy" : status, { class: "status" })]),
-      ...(capabilities === null ? [] : [make("code", JSON.stringify(capabilities))]),
+      make("li", "", { "data-status": row.status }),
+      make("span", row.member_id),
+      ...statusOf(row),
+      ...(row.capabilities_text === null ? [] : [make("code", row.capabilities_text)]),
     );
 
   const group = ({ group_id, count: size, members }) => {
     const title = within(make("h3", `${group_id} `), make("span", count(size, "member")));
     const list = within(make("ul", "", { "data-id": group_id }), ...members.map(member));
-    return within(make("div", "", { class: "group" }), title, list, ...more(size - members.length, "member"));
+    return within(make("div", "", { class: "group" }), title, list, ...more(size - members.length, "member", IN_MEMBERS));
   };
 
-  const job = ({ id, group_id, key, state, majority, needs_attention, owners, lines, warnings }) => {
+  const job = ({ id, group_id, key, state, majority, needs_attention, owners, warning, lines, warnings, omitted_count }) => {
     const row = within(
       make("summary"),
       within(make("strong"), make("bdi", group_id), ...(key ? [" / ", make("bdi", key)] : [])),
       " ",
       make("span", majority ? `${state}, majority ${majority}` : state, { class: needs_attention ? "is-bad" : "" }),
       " ",
-      make("span", warnings.at(-1) ?? owners, { class: warnings.length ? "is-bad" : "faint" }),
+      make("span", warning ?? owners, { class: warning ? "is-bad" : "faint" }),
     );
     for (const cell of row.children) cell.title = cell.textContent; // a narrow cell cuts its text
     const list = within(
       make("ul"),
-      ...warnings.map((warning) => make("li", warning, { class: "is-bad" })),
+      ...warnings.map((text) => make("li", text, { class: "is-bad" })),
       ...lines.map(([names, activity]) => within(make("li"), make("span", names), make("span", activity))),
+      ...more(omitted_count, "member", IN_JOBS).map((note) => within(make("li"), note)),
     );
     return within(make("details", "", { class: "job", "data-id": id }), row, list);
-  };
-
-  // A redraw replaces the rows, so it must restore those that are open, and the focus.
-  const drawJobs = (jobs, total) => {
-    const rows = () => [...find("jobs").querySelectorAll("details")];
-    const opened = new Set(rows().filter((row) => row.open).map((row) => row.dataset.id));
-    const focused = document.activeElement?.closest(".job")?.dataset.id;
-    const { scrollTop } = find("jobs");
-    draw("jobs", [jobs, total], () => [...jobs.map(job), ...more(total - jobs.length, "job")]);
-    for (const row of rows()) {
-      row.open = opened.has(row.dataset.id);
-      if (row.dataset.id === focused) row.firstChild.focus({ preventScroll: true });
-    }
-    find("jobs").scrollTop = scrollTop;
   };
 
   // Each outcome has a shape as well as a colour.
@@ -142,22 +159,14 @@
     "This process has called no member, so this page cannot tell whether calls succeed. " +
     "Open the page of a process that makes calls, or run “gossipgroups check” to test the members' ports.";
 
-  // A redraw replaces the tables, so it must restore their scroll positions, and the focus.
   const drawCalls = ({ calls, called_count, outcomes, groups }) => {
-    const hasPorts = groups.some(({ members }) => members.some(({ capabilities }) => capabilities?.port));
+    const hasPorts = groups.some(({ members }) => members.some(({ has_port }) => has_port));
     find("calls-section").hidden = !called_count && !hasPorts;
-    const tables = () => [...find("calls").querySelectorAll(".attempts")];
-    const scrolled = new Map(tables().map((table) => [table.dataset.id, table.scrollTop]));
-    const focused = document.activeElement?.closest(".attempts")?.dataset.id;
     draw("calls", [calls, called_count], () =>
       called_count
         ? [...calls.map((row) => calledGroup(row, outcomes)), ...more(called_count - calls.length, "group")]
         : [make("p", NO_CALLS, { class: "faint" })],
     );
-    for (const table of tables()) {
-      table.scrollTop = scrolled.get(table.dataset.id) ?? 0;
-      if (table.dataset.id === focused) table.focus({ preventScroll: true });
-    }
   };
 
   const callsNotice = (calls) => {
@@ -171,11 +180,14 @@
     ].join(" ");
   };
 
-  const historyItem = ({ time, event, text }) => {
+  const historyItem = ({ time, event, text, details }) => {
     const isBad = BAD.has(event) || text.endsWith("(failed)") || text.endsWith("(not converged)");
     const line = make("span", text, { class: isBad ? "is-bad" : event === "NodeSuspected" ? "is-suspect" : "" });
     const isNew = newestShown !== null && time > newestShown;
-    return within(make("li", "", isNew ? { class: "is-new" } : {}), clock(time), line);
+    const entry = details
+      ? within(make("details", "", { "data-id": `${time} ${text}` }), within(make("summary"), line), make("div", details))
+      : line;
+    return within(make("li", "", isNew ? { class: "is-new" } : {}), clock(time), entry);
   };
 
   // Upper bound of the histogram bucket that contains the quantile; null if it exceeds the last bucket.
@@ -218,7 +230,7 @@
     const notices = {
       starting: "This coordinator has not joined the cluster yet.",
       stopping: "This coordinator is leaving the cluster.",
-      stopped: "This coordinator has stopped. Showing its last known state.",
+      stopped: `This coordinator has stopped.${state.counts ? " Showing its last known state." : ""}`,
     };
     const unreachable = "Peers cannot reach this node at its advertised address.";
     const notice = notices[state.phase] ?? (state.reachable ? callsNotice(state.calls) : unreachable);
@@ -227,7 +239,12 @@
     const wait = state.phase === "running" ? state.wait : null;
     find("wait").hidden = !wait;
     draw("wait", wait, () => (wait ? [make("span", wait)] : []));
-    if (!state.counts) return;
+    // After a restart, what is on the page came from another process, and perhaps from another cluster.
+    find("data").hidden = find("seen-by").hidden = !state.counts;
+    if (!state.counts) {
+      find("title").textContent = "gossipgroups";
+      return;
+    }
 
     const { counts, nodes, gone, groups, history, convergence } = state;
     find("title").textContent = printable(state.cluster);
@@ -236,25 +253,22 @@
     draw("counts", { counts, group_count: state.group_count }, numbers);
     const items = (list, all) => [
       ...list.map(node),
-      ...more(all - list.length, "node").map((note) => within(make("li"), note)),
+      ...more(all - list.length, "node", IN_MEMBERS).map((note) => within(make("li"), note)),
     ];
     const total = Object.values(counts).reduce((sum, number) => sum + number, 0);
     draw("nodes", [nodes, total], () => items(nodes, total));
     draw("gone", [gone, state.gone_count], () => items(gone, state.gone_count));
     find("earlier").hidden = !gone.length;
-    find("earlier-title").textContent = `${count(state.gone_count, "node")} left or restarted`;
-    const lists = () => [...find("groups").querySelectorAll("ul")];
-    const scrolled = new Map(lists().map((list) => [list.dataset.id, list.scrollTop]));
+    find("earlier-title").textContent = `${count(state.gone_count, "node has", "nodes have")} left`;
     draw("groups", [groups, state.group_count], () =>
       groups.length
-        ? [...groups.map(group), ...more(state.group_count - groups.length, "group")]
+        ? [...groups.map(group), ...more(state.group_count - groups.length, "group", IN_MEMBERS)]
         : [make("p", "No groups.", { class: "faint" })],
     );
-    for (const list of lists()) list.scrollTop = scrolled.get(list.dataset.id) ?? 0;
     const { jobs, job_count, attention_count } = state;
     find("jobs-section").hidden = !job_count;
     find("jobs-summary").textContent = attention_count ? `${count(attention_count, "needs", "need")} attention` : "";
-    drawJobs(jobs, job_count);
+    draw("jobs", [jobs, job_count], () => [...jobs.map(job), ...more(job_count - jobs.length, "job", IN_JOBS)]);
     drawCalls(state);
     draw("history", history, () => [...history].reverse().map(historyItem));
     newestShown = history.length ? history[history.length - 1].time : 0;
@@ -263,19 +277,17 @@
     if (convergence.count) find("times").tBodies[0].replaceChildren(...bars(convergence));
   };
 
-  const connection = (state, text) => {
+  // Only "live" claims that the data is current. The style sheet dims the data in every other state.
+  const connection = (state, text = state) => {
     const badge = find("connection");
-    badge.dataset.state = state;
+    badge.dataset.state = document.body.dataset.state = state;
     if (badge.textContent !== text) badge.textContent = text;
-    document.body.classList.toggle("is-old", state === "lost");
+    if (state !== "live") document.title = `${text} – ${find("title").textContent}`;
   };
 
   const onDisconnect = () => {
     close();
-    if (find("connection").dataset.state !== "lost") {
-      connection("lost", `no connection since ${new Date().toLocaleTimeString("en-GB")}`);
-      document.title = `no connection – ${find("title").textContent}`;
-    }
+    connection("lost", `no connection since ${timeOf(new Date(lastSeenAt))}`);
     retry = setTimeout(open, RETRY);
   };
 
@@ -288,23 +300,29 @@
   // EventSource reconnects only after some errors and cannot detect a dead host, so reconnect manually.
   const open = () => {
     close();
-    lastSeenAt = Date.now();
+    openedAt = Date.now();
     // Short-lived streams, because a server waits for open responses before it shuts down.
-    source = new EventSource("events?renew");
+    source = new EventSource(`${BASE}events?renew`);
     source.addEventListener("renew", open);
     source.onerror = onDisconnect;
     source.addEventListener("heartbeat", () => (lastSeenAt = Date.now()));
     source.onmessage = ({ data }) => {
       lastSeenAt = Date.now();
-      connection("live", "live");
-      show(JSON.parse(data));
+      const state = JSON.parse(data);
+      show(state);
+      connection(state.phase === "running" ? "live" : state.phase);
     };
   };
 
   setInterval(() => {
-    if (source && Date.now() - lastSeenAt > TIMEOUT) onDisconnect();
+    if (source && Date.now() - Math.max(openedAt, lastSeenAt) > TIMEOUT) onDisconnect();
   }, 1000);
   // Browsers allow only six connections per server, so hidden tabs release theirs.
-  document.addEventListener("visibilitychange", () => (document.hidden ? close() : open()));
+  document.addEventListener("visibilitychange", () => {
+    connection("waiting", document.hidden ? "paused" : "connecting");
+    if (document.hidden) close();
+    else open();
+  });
+  for (const link of document.querySelectorAll("footer a")) link.href = BASE + link.getAttribute("href");
   if (!document.hidden) open();
 })();

@@ -7,6 +7,7 @@ import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from typing import NoReturn
 
 import pytest
 from selenium import webdriver
@@ -16,15 +17,19 @@ WAIT = 60.0
 """Timeout for browser operations, in seconds."""
 
 
+def report_missing(reason: str) -> NoReturn:
+    """Skip or fail a test of a page, because a program that it needs is not installed."""
+    if os.environ.get("GOSSIPGROUPS_BROWSER") == "required":
+        pytest.fail(reason)
+    pytest.skip(reason)
+
+
 @contextmanager
 def chromium(profile: Path) -> Iterator[webdriver.Chrome]:
     """Run a headless browser with a fresh profile in the `profile` directory."""
     binary, driver = shutil.which("chromium"), shutil.which("chromedriver")
     if binary is None or driver is None:
-        reason = "needs Chromium: apt-get install chromium chromium-driver"
-        if os.environ.get("GOSSIPGROUPS_BROWSER") == "required":
-            pytest.fail(reason)
-        pytest.skip(reason)
+        report_missing("needs Chromium: apt-get install chromium chromium-driver")
     options = webdriver.ChromeOptions()
     options.binary_location = binary
     for argument in (

@@ -26,15 +26,10 @@ from prometheus_client.openmetrics.parser import text_string_to_metric_families 
 from prometheus_client.parser import text_string_to_metric_families as parse_text
 
 import gossipgroups as gg
-from gossipgroups.protocol.registers import NodeRegister
-from gossipgroups.protocol.snapshot import Snapshot
-from gossipgroups.protocol.state import State
-from gossipgroups.protocol.status import Status
 from gossipgroups.runtime.handle import NodeHandle
 from gossipgroups.web import CoordinatorCollector, make_app
-from gossipgroups.web.live import MAX_GROUPS, LiveState, _nodes
+from gossipgroups.web.live import MAX_GROUPS, LiveState
 from gossipgroups.web.source import Source
-from tests.support.nodes import an_address, an_id
 from tests.support.waiting import LIMIT
 
 LOCAL = gg.Config.local()
@@ -437,24 +432,6 @@ def test_state_size_is_bounded() -> None:
                 assert (state["group_count"], len(state["groups"])) == (MAX_GROUPS + 5, MAX_GROUPS)
 
     trio.run(main)
-
-
-def test_restarted_process_is_not_shown_as_dead() -> None:
-    state = State(an_id(1), 100.0)
-    for number, (name, status) in enumerate(
-        [
-            ("here", Status.ALIVE),
-            ("lost", Status.DEAD),
-            ("back", Status.DEAD),
-            ("back", Status.SUSPECT),
-            ("left", Status.LEFT),
-        ]
-    ):
-        state.merge(NodeRegister(an_id(number), 0, status, an_address(number), name), 0.0)
-    found = _nodes(Snapshot().next(state, 0))
-    assert found["counts"] == {"alive": 1, "suspect": 1, "dead": 1}
-    assert [item["name"] for item in found["nodes"]] == ["lost", "back", "here"]
-    assert [item["name"] for item in found["gone"]] == ["back", "left"]
 
 
 async def test_forked_child_reports_stopped(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -7,8 +7,10 @@ import logging
 import re
 import signal
 import socket
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from datetime import datetime
 from urllib.parse import urlsplit
 
 import httpx
@@ -23,6 +25,7 @@ from gossipgroups.runtime.call_counts import MAX_RECENT, OUTCOMES
 from gossipgroups.web.server import Server
 from tests.cli.test_commands import ESCAPES, IN_A_TERMINAL, running
 from tests.support.browser import WAIT, chromium, console_messages, emulate
+from tests.support.proxy import reverse_proxy
 from tests.support.waiting import address_of, free_port, wait_until
 from tests.web.test_calls import client_of, join, named_in_query
 
@@ -38,10 +41,13 @@ def a_coordinator(name: str, seed: gg.BlockingCoordinator | None = None) -> gg.B
 
 
 @contextmanager
-def serving(coordinator: gg.BlockingCoordinator, address: str = "127.0.0.1:0") -> Iterator[str]:
-    """Serve a coordinator and yield the page's URL."""
-    server = Server(address)
-    server.show(coordinator)
+def serving(
+    coordinator: gg.BlockingCoordinator | None, address: str = "127.0.0.1:0", **options: bool
+) -> Iterator[str]:
+    """Serve a coordinator, or none as while a node waits for its seeds, and yield the page's URL."""
+    server = Server(address, **options)
+    if coordinator is not None:
+        server.show(coordinator)
     try:
         yield server.url
     finally:
@@ -80,6 +86,10 @@ def wait_for_text(browser: webdriver.Chrome, where: str, *texts: str) -> None:
     )
 
 
+def is_dimmed(browser: webdriver.Chrome) -> bool:
+    return float(browser.find_element("id", "data").value_of_css_property("opacity")) < 1
+
+
 @pytest.mark.long
 def test_page_updates_as_members_join_and_leave(browser: webdriver.Chrome) -> None:
     with a_coordinator("host-1") as one, serving(one) as url:
@@ -97,9 +107,42 @@ def test_page_updates_as_members_join_and_leave(browser: webdriver.Chrome) -> No
             assert browser.title == "2 alive – page"
         wait_for_text(browser, "groups", "workers", "0 members")
         wait_for_text(browser, "history", "workers: host-2 is gone (left)", "node host-2 left")
-        wait_for_text(browser, "earlier-title", "1 node left")
+        wait_for_text(browser, "earlier-title", "1 node has left")
         assert browser.execute_script("return window.isTheSamePage"), "the page must not reload"
         assert console_messages(browser) == []
+
+
+@pytest.mark.long
+def test_node_that_crashed_and_later_left_is_not_dead(browser):
+    with a_coordinator("host-1") as one, serving(one) as url:
+        browser.get(url)
+        seeds = ("--seeds", str(address_of(one)), "--cluster", "page", "--preset", "local")
+        command = ("node", "--json", "--member-id", "w1", *seeds)
+        with running(*command):
+            wait_for_text(browser, "nodes", "w1")
+            killed_at = time.time()
+        wait_for_text(browser, "nodes", "dead since")
+        shown = browser.execute_script("return document.querySelector('#nodes time').dateTime")
+        assert killed_at - 1 <= datetime.fromisoformat(shown).timestamp() <= time.time()
+        with running(*command) as restarted:
+            wait_for_text(browser, "nodes", "1 earlier failure")
+            restarted.stop(signal.SIGTERM)
+        wait_for_text(browser, "gone", "w1", "left at", "1 earlier failure")
+        assert browser.title == "1 alive – page"
+        assert len(browser.find_elements("css selector", ".nodes li")) == 2
+
+
+@pytest.mark.long
+def test_capabilities_are_shown_as_they_were_published(browser):
+    capabilities = {"id": 1234567890123456789, "2": [1.0, 2**64 - 1], "1": "é  b"}
+    with a_coordinator("host-1") as one, serving(one) as url:
+        one.join_group("workers", capabilities, create=True).get(WAIT)
+        browser.get(url)
+        wait_for_text(browser, "groups", "host-1")
+        shown = browser.execute_script("return document.querySelector('#groups code').innerText")
+        published = one.get_member_capabilities("workers", "host-1").get(WAIT)
+        assert repr(json.loads(shown)) == repr(published)
+        assert json.loads(shown) == capabilities
 
 
 @pytest.mark.long
@@ -147,6 +190,47 @@ def test_page_shows_which_member_runs_each_job(browser):
         assert "gossipgroups_groups 1.0" in get(f"{url}metrics").text
         assert "gossipgroups.claims" not in browser.find_element("tag name", "main").text
         assert console_messages(browser) == []
+
+
+IS_IN_VIEW = """
+    const element = document.querySelector(arguments[0]), box = element.getBoundingClientRect();
+    const topmost = document.elementFromPoint(box.x + box.width / 2, box.y + box.height / 2);
+    const isOnTop = element.contains(topmost);
+    return isOnTop && box.top >= 0 && box.right <= innerWidth && element.scrollWidth <= element.clientWidth;
+"""
+
+
+@pytest.mark.long
+def test_badge_and_a_job_s_warning_stay_visible_at_any_width(browser):
+    with a_coordinator("host-1") as one, serving(one) as url:
+        for number in range(10):
+            one.join_group(f"group-{number}", create=True).get(WAIT)
+        gg.start_in_one(one, "group-0", lambda stop: None, majority=gg.Majority(of=3))
+        browser.get(url)
+        wait_for_text(browser, "jobs", "needs 2 votes")
+        for width in (320, 360, 640, 641, 1200):
+            emulate(browser, width, 500)
+            browser.execute_script("document.getElementById('jobs').scrollIntoView({block: 'center'})")
+            assert browser.execute_script("return scrollY") > 100
+            for selector in ("#connection", ".job summary > :nth-child(2)", ".job summary > :last-child"):
+                assert browser.execute_script(IS_IN_VIEW, selector), (width, selector)
+
+
+@pytest.mark.long
+def test_abridged_move_can_be_opened_and_stays_open(browser, monkeypatch):
+    monkeypatch.setattr("gossipgroups.jobs.text.MAX_RANGES", 0)
+    with a_coordinator("host-1") as one, serving(one) as url:
+        one.join_group("workers", create=True).get(WAIT)
+        browser.get(url)
+        wait_for_text(browser, "groups", "host-1")
+        gg.start_shards(one, "workers", 2, lambda shard, stop: stop.wait())
+        wait_for_text(browser, "history", "more started on host-1")
+        wait_for_text(browser, "jobs", "host-1running shards 0-1")
+        browser.execute_script("document.querySelector('#history summary').click()")
+        one.create_group("later").get(WAIT)
+        wait_for_text(browser, "history", "later")
+        opened = browser.execute_script("return document.querySelector('#history [open] div').innerText")
+        assert re.fullmatch(r"shards? [01](-1)?", opened)
 
 
 @pytest.mark.long
@@ -290,6 +374,92 @@ def test_page_reports_lost_connection_and_reconnects(browser: webdriver.Chrome) 
 
 
 @pytest.mark.long
+def test_page_drops_the_old_data_while_its_restarted_node_waits_for_a_seed(browser):
+    with a_coordinator("host-1") as one, serving(one) as url:
+        browser.get(url)
+        wait_for_text(browser, "nodes", "host-1")
+    with serving(None, urlsplit(url).netloc):
+        wait_for_text(browser, "connection", "starting")
+        text = browser.find_element("tag name", "body").text
+        assert "has not joined the cluster yet" in text
+        assert "host-1" not in text
+        assert "alive" not in text + browser.title
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("path", ["/gossip/", "/gossip"])
+def test_page_works_behind_a_reverse_proxy_that_strips_a_prefix(browser, tmp_path, monkeypatch, path):
+    # A stream that ends would flush a proxy's buffer, and so hide that the updates had been held back.
+    monkeypatch.setattr("gossipgroups.web.app.PAGE_STREAM_SECONDS", 10 * WAIT)
+    port = free_port()
+    with (
+        a_coordinator("host-1") as one,
+        serving(one, is_page_public=True) as url,
+        reverse_proxy(tmp_path, port, urlsplit(url).netloc),
+    ):
+        browser.get(f"http://127.0.0.1:{port}{path}")
+        wait_for_text(browser, "connection", "live")
+        one.create_group("later").get(WAIT)
+        wait_for_text(browser, "groups", "later")
+        links = [link.get_attribute("href") for link in browser.find_elements("css selector", "footer a")]
+        assert [get(link).status_code for link in links] == [200] * 3
+        assert console_messages(browser) == []
+
+
+FAST_CLOCK = """
+    window.RealDate = Date;
+    const start = Date.now(), now = () => start + 20 * (RealDate.now() - start);
+    Date = class extends RealDate {
+        static now = now;
+        constructor(time = now()) { super(time); }
+    };
+    const badge = document.getElementById("connection");
+    new MutationObserver(() => {
+        window.firstLoss ??= [badge.textContent, new Date().toLocaleTimeString("en-GB")];
+    }).observe(badge, {childList: true});
+"""
+"""Spares a test the wait for the page's timeout, and records the badge's first change with its time."""
+
+
+@pytest.mark.long
+def test_page_notices_a_silent_cut_dates_it_and_recovers(browser, tmp_path):
+    port = free_port()
+    with a_coordinator("host-1") as one, serving(one, is_page_public=True) as url:
+        with reverse_proxy(tmp_path, port, urlsplit(url).netloc) as proxy:
+            browser.get(f"http://127.0.0.1:{port}/gossip/")
+            wait_for_text(browser, "connection", "live")
+            assert not is_dimmed(browser)
+            proxy.send_signal(signal.SIGSTOP)  # its connections stay open, and carry nothing
+            one.create_group("meanwhile").get(WAIT)
+            browser.execute_script(FAST_CLOCK)
+            wait_for_text(browser, "connection", "no connection since")
+            assert is_dimmed(browser)
+            badge, noticed_at = browser.execute_script("Date = RealDate; return firstLoss")
+            since, noticed = (datetime.strptime(text[-8:], "%H:%M:%S") for text in (badge, noticed_at))
+            assert 15 <= (noticed - since).seconds < 3600, "the badge must give the time of the last data"
+        with reverse_proxy(tmp_path, port, urlsplit(url).netloc):
+            wait_for_text(browser, "groups", "meanwhile")
+            assert browser.find_element("id", "connection").text == "live"
+            assert not is_dimmed(browser)
+
+
+@pytest.mark.long
+def test_hidden_tab_does_not_claim_to_be_live(browser):
+    set_hidden = """
+        Object.defineProperty(document, "hidden", {value: arguments[0], configurable: true});
+        document.dispatchEvent(new Event("visibilitychange"));
+    """
+    with a_coordinator("host-1") as one, serving(one) as url:
+        browser.get(url)
+        wait_for_text(browser, "connection", "live")
+        browser.execute_script(set_hidden, True)
+        assert (browser.title, is_dimmed(browser)) == ("paused – page", True)
+        browser.execute_script(set_hidden, False)
+        wait_for_text(browser, "connection", "live")
+        assert (browser.title, is_dimmed(browser)) == ("1 alive – page", False)
+
+
+@pytest.mark.long
 def test_page_renews_its_stream_without_showing_an_outage(browser, monkeypatch):
     monkeypatch.setattr("gossipgroups.web.app.PAGE_STREAM_SECONDS", 0.1)
     with a_coordinator("host-1") as one, serving(one) as url:
@@ -314,6 +484,7 @@ def test_page_reports_stopped_coordinator(browser: webdriver.Chrome) -> None:
             assert not browser.find_element("id", "notice").is_displayed()
         wait_for_text(browser, "notice", "This coordinator has stopped.")
         assert browser.find_element("id", "notice").is_displayed()
+        assert (browser.find_element("id", "connection").text, is_dimmed(browser)) == ("stopped", True)
 
 
 @pytest.mark.long

@@ -1,0 +1,87 @@
+"""The live page's cards for nodes: which process represents a name, and when it departed."""
+
+from itertools import permutations
+
+import pytest
+import trio
+
+import gossipgroups as gg
+from gossipgroups.protocol.registers import NodeRegister
+from gossipgroups.protocol.snapshot import Snapshot
+from gossipgroups.protocol.status import Status
+from gossipgroups.testing import SimulatedNetwork
+from gossipgroups.web.live import _nodes
+from tests.support.nodes import an_address, an_id
+
+
+def page_of(processes):
+    """Return the page's nodes for processes, each given as a name, a status and a time of departure."""
+    registers, departed_at = {}, {}
+    for number, (name, status, departure) in enumerate(processes):
+        register = NodeRegister(an_id(number), 0, Status[status.upper()], an_address(number), name)
+        registers[register.node_id] = register
+        if departure is not None:
+            departed_at[register.hash] = departure
+    return _nodes(Snapshot(registers=registers), departed_at)
+
+
+@pytest.mark.parametrize(
+    ("lives", "cards"),
+    [
+        ([("dead", 1), ("left", 2)], [("left", 2, 1)]),
+        ([("dead", 1), ("dead", 2), ("dead", 3)], [("dead", 3, 2)]),
+        ([("left", 1), ("dead", 2)], [("dead", 2, 0)]),
+        ([("dead", 1), ("left", 2), ("alive", None)], [("alive", None, 1)]),
+        ([("suspect", None), ("alive", None)], [("suspect", None, 0), ("alive", None, 0)]),
+        pytest.param([("dead", 1), ("left", 1)], [("left", 1, 1)], id="ages of whole seconds tie"),
+        pytest.param([("dead", 1), ("left", None)], [("left", None, 1)], id="the page's own node"),
+    ],
+)
+def test_name_is_represented_by_its_latest_process(lives, cards):
+    for order in permutations(lives):
+        page = page_of(("w1", *life) for life in order)
+        rows = page["nodes"] + page["gone"]
+        assert [(row["status"], row["departed_at"], row["earlier_failures"]) for row in rows] == cards
+        assert page["counts"]["dead"] == sum(status == "dead" for status, *_ in cards)
+
+
+def test_unhealthy_nodes_come_first_and_those_that_left_are_apart():
+    page = page_of([("a", "alive", None), ("b", "suspect", None), ("c", "dead", 1), ("d", "left", 2)])
+    assert page["counts"] == {"alive": 1, "suspect": 1, "dead": 1}
+    assert [[row["name"] for row in page[part]] for part in ("nodes", "gone")] == [["c", "b", "a"], ["d"]]
+
+
+async def test_time_of_death_survives_a_stall_and_reaches_a_later_node(autojump_clock, monkeypatch):
+    monkeypatch.setattr("gossipgroups.runtime.publisher.wall_time", trio.current_time)
+
+    async def node(name, task_status):
+        async with gg.open_coordinator(name, bind="0.0.0.0:7946", seeds=["seed:7946"]) as coordinator:
+            task_status.started(coordinator._handle)
+            await trio.sleep_forever()
+
+    def time_of_death(handle):
+        rows = _nodes(handle.snapshot, handle.departed_at)["nodes"]
+        return next(row["departed_at"] for row in rows if row["name"] == "victim")
+
+    with SimulatedNetwork(seed=1, hosts=["seed", "witness", "victim", "later"]) as network:
+        async with trio.open_nursery() as nursery:
+            _, witness, _ = [
+                await nursery.start(network.run, name, node, name) for name in ("seed", "witness", "victim")
+            ]
+            await trio.sleep(5)
+            killed_at = trio.current_time()
+            network.crash("victim")
+            await trio.sleep(20)
+            recorded = time_of_death(witness)
+            assert killed_at <= recorded < killed_at + 5
+
+            later = await nursery.start(network.run, "later", node, "later")
+            assert time_of_death(later) == pytest.approx(recorded, abs=2)
+
+            network.pause("witness")
+            await trio.sleep(30)
+            network.resume("witness")
+            await trio.sleep(10)
+            assert time_of_death(witness) == recorded
+            assert len(witness.departed_at) == 1
+            nursery.cancel_scope.cancel()
