@@ -241,7 +241,8 @@ def samples(families: Any) -> dict[tuple[str, ...], float]:
     found: dict[tuple[str, ...], float] = {}
     for family in families:
         for sample in family.samples:
-            key = (sample.name.removeprefix("gossipgroups_"), *sample.labels.values())
+            labels = (value for name, value in sample.labels.items() if name != "worker")
+            key = (sample.name.removeprefix("gossipgroups_"), *labels)
             assert key not in found, "Prometheus drops duplicate series"
             found[key] = sample.value
     return found
