@@ -22,6 +22,9 @@ IsDone = Callable[[], bool | Awaitable[bool]]
 CHECK_INTERVAL = 0.25
 SESSION_IDLE_TIME = 30 * 60
 """Seconds without a request after which a session counts as abandoned, as by default in the MCP SDK."""
+FOLLOW_UP_TIME = 2
+"""Seconds for which a session outlasts its tool. The MCP SDK asks for the schema of a tool's result only once
+it has the result, and a 404 then fails the call."""
 
 
 class Conversations:
@@ -35,11 +38,24 @@ class Conversations:
         self._last_used: OrderedDict[str, float] = OrderedDict()
         """The open sessions, in the order of their latest use."""
         self._open_requests: Counter[str] = Counter()
+        self.has_issued_session = False
 
     def count_sessions(self) -> int:
         """Return the number of sessions that were issued, and have neither ended nor been abandoned."""
         self._forget_abandoned()
         return len(self._last_used)
+
+    def warn_of_sessions(self, group: Name, seconds: float) -> None:
+        """Report the sessions that outlast the default wait, if any."""
+        if count := self.count_sessions():
+            logger.warning(
+                "the server of group %(group_id)r leaves after %(seconds)g s, although %(count)d MCP "
+                "sessions are open; their clients must begin new ones, unless finish_conversations gives "
+                "them more time",
+                group_id=group,
+                seconds=round(seconds),
+                count=count,
+            )
 
     async def __call__(self, scope: Any, receive: Any, send: Any) -> None:
         """Run a request."""
@@ -54,6 +70,7 @@ class Conversations:
         async def notice_reply(message: Any) -> None:
             is_accepted = message["type"] == "http.response.start" and message["status"] < 400
             if is_accepted and (issued := find_session(message["headers"])) is not None:
+                self.has_issued_session = True
                 self._forget_abandoned()
                 self._mark_used(issued)
             await send(message)
@@ -93,6 +110,27 @@ class Conversations:
                 del self._last_used[session]
 
 
+class SessionDeadline:
+    """The default end of the wait for sessions, which is `limit` seconds from now.
+
+    The tools that are running at that time postpone it, to at most `work_limit` seconds from now.
+    """
+
+    def __init__(self, requests: OpenRequests, limit: float, work_limit: float) -> None:
+        self._requests = requests
+        self._earliest = self._deadline = current_time() + limit
+        self._latest = current_time() + work_limit
+        self._tools: list[OpenRequest] | None = None
+
+    def has_passed(self) -> bool:
+        """Follow the tools, and return whether the wait is over. Call this often."""
+        now = current_time()
+        self._tools = self._requests.list_session_posts(among=None if now < self._earliest else self._tools)
+        if self._tools:
+            self._deadline = max(self._earliest, min(now + FOLLOW_UP_TIME, self._latest))
+        return now >= self._deadline
+
+
 class ConversationWait:
     """One wait for the end of a server's conversations."""
 
@@ -107,7 +145,7 @@ class ConversationWait:
     async def run(self) -> None:
         """Return when no conversation is open. Call this once callers have stopped beginning new ones."""
         # Later requests only continue conversations, and might never leave a gap. They end after the leave.
-        may_begin_one = self._requests.list_work()
+        may_begin_one = self._requests.list_finite_work()
         while await self._is_any_open(may_begin_one):  # noqa: ASYNC110  # the application has no event
             await asyncio.sleep(CHECK_INTERVAL)
 
@@ -122,7 +160,7 @@ class ConversationWait:
         )
 
     async def _is_any_open(self, may_begin_one: list[OpenRequest]) -> bool:
-        if unfinished := self._requests.list_work(among=may_begin_one):
+        if unfinished := self._requests.list_finite_work(among=may_begin_one):
             self._obstacle = (
                 f"{len(unfinished)} requests from before the stop have no reply or have not ended, "
                 f"such as {shortened(str(unfinished[0]))}"

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Any
 
-from gossipgroups.calling.event_streams import SCOPE_MARK
+from gossipgroups.calling.open_requests import SENT_MESSAGES
 from gossipgroups.calling.uvicorn_internals import (
     client_of,
     exempt_from_shutdown,
@@ -26,7 +26,7 @@ This many may stay unacknowledged, or the idle HTTP/1.1 connection of a lost mac
 
 
 class Stream:
-    """The connection of a WebSocket or an event stream. Create this before uvicorn's shutdown.
+    """A connection that a stop may have to abort. Create this before uvicorn's shutdown.
 
     That shutdown can close a transport twice. asyncio's TLS transport then ignores `abort`, and raises
     `AttributeError` from other methods, so only the socket can still end the connection.
@@ -37,6 +37,18 @@ class Stream:
         self._socket: Any = None
         with suppress(AttributeError):  # already closed twice, so asyncio ends it within 30 s
             self._socket = transport_of(connection).get_extra_info("socket")
+        self._progress, self._progressed_at = (0, 0), 0.0
+
+    def measure_stall(self, now: float) -> float:
+        """Return the seconds for which the client has taken none of the waiting data. Call this often."""
+        unsent = 0 if self._socket is None else _unacknowledged_bytes(self._socket)
+        with suppress(AttributeError):  # closed twice
+            unsent += transport_of(self.connection).get_write_buffer_size()
+        # A fast application refills the buffer to the same level, so its size alone could hide progress.
+        progress = unsent, scope_of(self.connection).get(SENT_MESSAGES, 0)
+        if unsent == 0 or progress != self._progress:
+            self._progress, self._progressed_at = progress, now
+        return now - self._progressed_at
 
     def abort(self) -> None:
         """Drop the connection, and wake a task that waits to send, which older uvicorns leave waiting."""
@@ -116,7 +128,7 @@ def is_websocket(connection: object) -> bool:
     return scope_of(connection).get("type") == "websocket"
 
 
-def carries_events(connection: object, event_clients: set[Any]) -> bool:
-    """Return whether a connection is from one of these clients, or its latest reply is an event stream."""
+def carries_events(connection: object, mark: str, event_clients: set[Any]) -> bool:
+    """Return whether a connection is from one of these clients, or its latest request has this mark."""
     has_open_stream = client_of(connection) in event_clients
-    return has_open_stream or SCOPE_MARK in scope_of(connection)
+    return has_open_stream or mark in scope_of(connection)

@@ -7,8 +7,7 @@ the session.
 from __future__ import annotations
 
 import re
-from collections.abc import Awaitable, Callable, Iterable
-from typing import Any
+from collections.abc import Iterable
 from zlib import crc32
 
 from gossipgroups.protocol.ids import encode_name
@@ -34,22 +33,3 @@ def prefix_of(member_id: str) -> str:
 def remove_prefix(session: str) -> str:
     """Return a session's id as its member knows it."""
     return _PREFIX.sub("", session)
-
-
-class SessionPosts:
-    """ASGI middleware that counts the open POSTs of sessions, whose tools may need their client's answers."""
-
-    def __init__(self, app: Callable[[Any, Any, Any], Awaitable[None]]) -> None:
-        self._app = app
-        self.count = 0
-
-    async def __call__(self, scope: Any, receive: Any, send: Any) -> None:
-        """Run a request."""
-        if scope.get("method") != "POST" or find_session(scope["headers"]) is None:
-            await self._app(scope, receive, send)
-            return
-        self.count += 1
-        try:
-            await self._app(scope, receive, send)
-        finally:
-            self.count -= 1

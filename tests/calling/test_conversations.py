@@ -23,6 +23,8 @@ STREAM_HEADERS = {
     "events": [(b"content-type", b"text/event-stream")],
     "lines": [(b"content-type", b"application/x-ndjson")],
     "file": [(b"Content-Length", b"4")],
+    "compressed": [(b"content-encoding", b"identity")],
+    "attachment": [(b"content-disposition", b"attachment")],
 }
 A2A = {"a2a-version": "1.0"}
 
@@ -184,6 +186,8 @@ async def in_pieces(body):
         ("POST", "/events/14/message:stream", {"headers": A2A}),
         ("POST", "/lines/14", {}),
         ("GET", "/file/14", {}),
+        ("GET", "/compressed/14", {}),
+        ("GET", "/attachment/14", {}),
         ("GET", "/200/14", {}),
     ],
 )
@@ -256,7 +260,7 @@ async def test_request_that_begins_during_the_wait_has_the_rest_of_the_timeout(
         heartbeats.append(trio.current_time())
 
     async def program(coordinator):
-        config = {"callback_notify": notify, "timeout_notify": 0}
+        config = {"callback_notify": notify, "timeout_notify": 0, "timeout_graceful_shutdown": 8}
         calls = []
         async with agent_of(coordinator, lambda: calls, limit, **config) as agent:
             agent.server.should_exit = True

@@ -356,6 +356,7 @@ async def test_response_is_load_until_it_is_closed_or_collected(world):
     await world.call(program)
 
 
+@pytest.mark.long
 @simulated
 async def test_mcp_session_stays_with_its_member_while_a_call_is_open(world):
     def with_sessions(name):
@@ -372,16 +373,17 @@ async def test_mcp_session_stays_with_its_member_while_a_call_is_open(world):
             first = await client.post("/")
             client.headers["mcp-session-id"] = first.headers["mcp-session-id"]
             assert await names_of(client, 3) == [first.text] * 3
-            tool = asyncio.create_task(client.post("/?4"))
+            tool = asyncio.create_task(client.post("/?14"))
             await asyncio.sleep(0.1)
             world.servers[first.text].should_exit = True
-            await asyncio.sleep(2)
+            await asyncio.sleep(12)
+            assert first.text not in await coordinator.get_members(GROUP)
             assert await names_of(client, 1) == [first.text]
             assert (await tool).status_code == 200
             assert (await client.post("/")).status_code == 404
 
-    world.serve("a", with_sessions("a"))
-    world.serve("b", with_sessions("b"))
+    for name in "ab":  # without this limit, a server would stay a member during the call
+        world.serve(name, with_sessions(name), config={"timeout_graceful_shutdown": 8})
     await world.call(program)
 
 

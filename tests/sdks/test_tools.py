@@ -18,7 +18,7 @@ from tests.sdks.work import client_of
 
 ROUNDS = int(os.environ.get("GOSSIPGROUPS_RESTARTS", "1"))
 TOOL_SECONDS = int(os.environ.get("GOSSIPGROUPS_TOOL_SECONDS", "12"))
-"""The usual stop would cut off a tool after 9 s."""
+"""Longer than the time that a stop gives to subscriptions and to idle sessions."""
 PROGRAMS = "tests.sdks.tools"
 MARK = "tests/sdks/tools.py has these lines"
 MODES = {"auto", "legacy"}
@@ -46,7 +46,7 @@ class ToolServers(Fleet):
             self._occupy(member)
             self.terminate(member)
         for member in old_members:
-            assert self.wait_for_exit(member) == [0]  # long before its timeout, although a client listens
+            assert self.wait_for_exit(member) == [0]  # long before its limit, although a client listens
             self._wait(
                 partial(self.journal.read, "cut off", member=member), f"an error at {member}'s listener"
             )

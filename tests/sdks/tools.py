@@ -57,7 +57,6 @@ async def serve(url, member, address, journal):
     app = tools.streamable_http_app(transport_security=TransportSecuritySettings(allowed_hosts=["agents"]))
     async with gossipgroups.get_coordinator(url, member) as coordinator:
         server = Server(uvicorn.Config(app, host=address, port=0, log_level="warning"), coordinator, "agents")
-        server.finish_conversations(timeout=600)
         await server.serve()
         journal.write("stopped", member=member)
 
