@@ -1,5 +1,5 @@
 # Prometheus alert rules. Each job is treated as one cluster, and must be scraped at least once a minute.
-# A node is an instance, or one worker of an instance if its series have that label, as with make_app's all_workers.
+# A node is an instance, or one worker of an instance if its series have that label, as those of make_app do.
 # See docs/troubleshooting.md#alerts for how to diagnose each alert.
 # An alert fires up to two scrape intervals and one evaluation interval later than its rule states.
 groups:
@@ -43,6 +43,26 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} reports no gossipgroups metrics, although other nodes do"
           description: It is down, waits for a seed, or has a blocked event loop. See its log.
+
+      # A process without a local socket counts all other nodes of its host, so the next rule judges that case.
+      - alert: GossipgroupsWorkerOmitted
+        expr: gossipgroups_omitted_workers{reason!="no socket"} > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The metrics of {{ $labels.instance }} lack {{ $value }} process(es): {{ $labels.reason }}"
+          description: A worker waits for a seed, or a process is frozen. Run 'gossipgroups check' on its host.
+
+      # A worker that starts or exits also misses some scrapes of the window, but not for as long as 'for'.
+      - alert: GossipgroupsScrapesDiffer
+        expr: |
+          count_over_time(gossipgroups_reachable{worker!=""}[10m])
+            < on (job, instance) group_left 0.9 * sum_over_time(up[10m])
+        for: 20m
+        labels: {severity: warning}
+        annotations:
+          summary: Only some scrapes of {{ $labels.instance }} report worker {{ $labels.worker }}
+          description: Scrape each replica directly, not through a load balancer, and let its workers share a per-user directory.
 
       # Needs metrics that another thread serves, such as prometheus-client's start_http_server with a
       # CoordinatorCollector, or another worker. If the blocked loop serves them, GossipgroupsNodeSilent fires instead.

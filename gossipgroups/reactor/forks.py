@@ -28,6 +28,11 @@ def close_owned() -> None:
             sock.close()
 
 
+def list_own_descriptors() -> set[int]:
+    """Return the descriptors of this library's sockets. Any thread may call this."""
+    return {sock.fileno() for reference in _owners.keyrefs() if (sock := reference()) is not None}
+
+
 def _close_all() -> None:
     for sock in list(_owners):
         sock.close()

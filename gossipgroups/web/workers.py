@@ -1,52 +1,113 @@
-"""Collects the statistics of all workers that share a port, because a scrape reaches only one of them.
+"""Collects the statistics of all workers that share a listening socket, because a scrape reaches only one.
 
 Each worker keeps series of its own. A sum would fall whenever a worker exits, which Prometheus takes for a
-restart. Nothing is stored between scrapes, so a worker's series end with it.
+restart. No statistics are stored between scrapes, so a worker's series end with it.
 """
 
 from __future__ import annotations
 
-import os
 from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any
 
-from gossipgroups.api.base import CoordinatorBase
+from gossipgroups.errors import GossipError
+from gossipgroups.formatting.rows import Fields
 from gossipgroups.logs import logger
-from gossipgroups.runtime.admin.client import query_all
-from gossipgroups.runtime.admin.manager import identify_manager
-from gossipgroups.runtime.admin.server import worker_rows
+from gossipgroups.runtime.admin.client import query_each
+from gossipgroups.runtime.admin.listeners import LocalAddress, find_entrances
+from gossipgroups.runtime.admin.server import list_own_sockets, list_served, worker_rows
 from gossipgroups.runtime.admin.socket import list_sockets
-from gossipgroups.web.source import handle_of
+from gossipgroups.runtime.handle import NodeHandle
 
 NODE_ID_DIGITS = 4
 """The part of a node id that tells apart the coordinators of one process, and the holders of one PID."""
+MAX_ENTRANCES = 16
+"""Limit on the listening sockets that a query names, because the local socket limits a query's size."""
+OMISSION_REASONS = ("no reply", "not joined", "no socket")
+
+
+@dataclass
+class WorkersReport:
+    """What one scrape has learnt."""
+
+    stats: dict[str, Mapping[str, Any]] = field(default_factory=dict)
+    """The `stats()` of each worker, by its label."""
+    omitted: dict[str, int] = field(default_factory=lambda: dict.fromkeys(OMISSION_REASONS, 0))
+    """How many further processes are workers or may be, by the reason for their absence."""
 
 
 class Workers:
     """Reads the other workers through their local sockets, which answer even if an event loop is blocked."""
 
     def __init__(self) -> None:
+        self.has_seen_others: bool = False
+        """Whether another process has ever held a socket through which a scrape may have come."""
+        self._strangers: set[Path] = set()
+        """The local sockets whose latest answer showed no worker. Their silence is no omission."""
         self._has_warned = False
 
-    def collect_stats(self, coordinator: CoordinatorBase) -> dict[str, Mapping[str, Any]]:
-        """Return the `stats()` of each worker that is in the coordinator's cluster, by its label.
+    def collect(self, handle: NodeHandle, address: LocalAddress | None) -> WorkersReport:
+        """Report the workers of the handle's cluster that could have received a connection to `address`.
 
-        A process that does not reply delays this by `REPLY_TIMEOUT`, and is left out.
+        A process that does not reply delays this by `REPLY_TIMEOUT`.
         """
-        handle = handle_of(coordinator)
-        cluster = handle.settings.cluster
-        rows = list(worker_rows([handle], cluster))  # this needs no socket and no further thread
-        if (manager := identify_manager()) is not None:
-            if handle.phase == "running":
-                self._warn_if_hidden()
-            replies, _ = query_all({"show": "workers", "manager": manager, "cluster": cluster})
-            rows += [row for reply in replies.values() for row in reply]
-        return {f"{row['pid']}-{row['node_id'][:NODE_ID_DIGITS]}": row["stats"] for row in rows}
+        report, cluster = WorkersReport(), handle.settings.cluster
+        entrances = sorted({listener.identity for listener in find_entrances(address)})[:MAX_ENTRANCES]
+        rows: list[Fields] = []
+        if entrances:
+            # This process is read directly, which needs neither a socket nor a further thread.
+            sockets, own = list_sockets().keys(), list_own_sockets()
+            rows, report.omitted["no reply"] = self._query(sockets - own, cluster, entrances)
+            if sockets.isdisjoint(own):
+                report.omitted["no socket"] = self._count_hidden(handle, rows)
+        # The other workers report every coordinator of this process, and all scrapes must agree.
+        rows += worker_rows({handle, *list_served()} if rows else [handle], cluster)
+        for row in rows:
+            if row["stats"] is None:
+                report.omitted["not joined"] += 1
+            else:
+                report.stats[f"{row['pid']}-{row['node_id'][:NODE_ID_DIGITS]}"] = row["stats"]
+        return report
 
-    def _warn_if_hidden(self) -> None:
-        if not self._has_warned and os.getpid() not in list_sockets().values():
+    def _query(self, sockets: set[Path], cluster: str, entrances: list[str]) -> tuple[list[Fields], int]:
+        """Return the rows of the other workers, and the number of processes that may be silent workers."""
+        outcomes = query_each(sockets, {"show": "workers", "cluster": cluster, "listeners": entrances})
+        rows: list[Fields] = []
+        silent: set[Path] = set()
+        strangers: set[Path] = set()
+        for path, outcome in outcomes.items():
+            if isinstance(outcome, FileNotFoundError | ConnectionRefusedError):
+                continue  # the process has exited
+            if isinstance(outcome, OSError):
+                (strangers if path in self._strangers else silent).add(path)
+                continue
+            answer = [] if isinstance(outcome, GossipError) else outcome  # an old release lacks the query
+            self.has_seen_others |= bool(answer)
+            # A process that holds only some of the sockets may be scraped through a port of its own.
+            workers = [row for row in answer if row["holds_all"]]
+            rows += workers
+            if not workers:
+                strangers.add(path)
+        self._strangers = strangers
+        return rows, len(silent)
+
+    def _count_hidden(self, handle: NodeHandle, rows: list[Fields]) -> int:
+        """Count this host's unreported nodes. If this worker has no local socket, its siblings have none."""
+        nodes = handle.snapshot.registers
+        own = None if handle.node_id is None else nodes.get(handle.node_id)
+        if own is None or handle.phase != "running":
+            return 0
+        reported = {own.node_id.hex(), *(row["node_id"] for row in rows)}
+        hidden = sum(
+            node.status.live and node.address.host == own.address.host and node.node_id.hex() not in reported
+            for node in nodes.values()
+        )
+        if (hidden or rows) and not self._has_warned:
             self._has_warned = True
             logger.warning(
-                "the other workers cannot report this worker's metrics, because it has no local socket; keep "
-                "local_socket on, and give the workers a writable XDG_RUNTIME_DIR or temporary directory"
+                "the other workers cannot report this worker's metrics, because it has no local socket; if "
+                "processes share its port, keep local_socket on, and give them a writable XDG_RUNTIME_DIR or "
+                "temporary directory"
             )
+        return hidden

@@ -159,7 +159,9 @@ def test_workers_of_one_instance_count_as_nodes(fault, fired, tmp_path):
 
 
 def test_every_query_that_tells_instances_apart_tells_workers_apart():
-    rules = ALERTS.read_text("utf-8").replace("up unless on (job, instance)", "")  # `up` has no workers
+    rules = ALERTS.read_text("utf-8")
+    for join_with_up in ("up unless on (job, instance)", "on (job, instance) group_left 0.9"):
+        rules = rules.replace(join_with_up, "")  # `up` has no workers
     label_lists = re.findall(r"\b(?:by|on) \(([^)]*\binstance\b[^)]*)\)", "\n".join([rules, *expressions()]))
     assert len(label_lists) > 30
     assert [labels for labels in label_lists if "worker" not in labels] == []
@@ -187,6 +189,7 @@ def test_live_nodes_are_not_summed_over_workers(tmp_path):
 
 LOADING, STARTS = 'gossipgroups_local_shards{state="loading", ', "gossipgroups_job_starts_total{"
 REACHABLE = "gossipgroups_reachable{"
+WORKER, OMITTED = 'gossipgroups_reachable{worker="%d", ', 'gossipgroups_omitted_workers{reason="%s", '
 NODE_SCENARIOS = {
     "hung loads": ({LOADING: "0 16x40", STARTS: "0 16x40"}, "LoadHangs"),
     "a long rollout": ({LOADING: "2x40", STARTS: "2x9 4x9 6x9 8x10"}, None),
@@ -198,6 +201,17 @@ NODE_SCENARIOS = {
     "a responsive loop": ({"gossipgroups_blocked_seconds{": "0x40"}, None),
     "failed scrapes": ({"up{": "1x4 0x35", REACHABLE: "1x4 stale"}, "NodeSilent"),
     "a collector without a seed": ({"up{": "1x40"}, "NodeSilent"),
+    "a frozen worker": ({OMITTED % "no reply": "0x4 1x35"}, "WorkerOmitted"),
+    "a worker that joins late": ({OMITTED % "not joined": "1x5 0x35"}, None),
+    "a seed beside a process without a local socket": ({OMITTED % "no socket": "1x40"}, None),
+    "workers that cannot find each other": (
+        {"up{": "1x40", WORKER % 1: "1 stale " * 20, WORKER % 2: "stale 1 " * 20},
+        "ScrapesDiffer",
+    ),
+    "replaced workers": (
+        {"up{": "1x40", WORKER % 1: "1x11 stale", WORKER % 2: "_x11 1x7 stale", WORKER % 3: "_x19 1x21"},
+        None,
+    ),
     "a slow start": ({"up{": "0x4 1x35", REACHABLE: "_x5 1x35"}, None),
 }
 """One node's series, and the alert that they fire."""

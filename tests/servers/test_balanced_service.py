@@ -23,7 +23,8 @@ import httpx2
 import pytest
 
 from tests.docs.test_pages import ROOT
-from tests.servers.test_recipes import RECIPES, needs, report_missing, site  # noqa: F401 - a fixture
+from tests.servers.test_recipes import RECIPES, site  # noqa: F401 - a fixture
+from tests.support.packages import needs, report_missing
 from tests.support.waiting import LIMIT, free_port, wait_until
 
 # ruff: noqa: F811 - the fixture's name is a parameter

@@ -11,7 +11,8 @@ import httpx2
 import pytest
 
 from gossipgroups.calling import GroupTransport
-from tests.servers.test_recipes import RECIPES, gunicorn, needs, site  # noqa: F401 - a fixture
+from tests.servers.test_recipes import RECIPES, gunicorn, site  # noqa: F401 - a fixture
+from tests.support.packages import needs
 from tests.support.waiting import LIMIT
 
 # ruff: noqa: F811 - the fixture's name is a parameter

@@ -14,13 +14,13 @@ import subprocess
 import sys
 import time
 from contextlib import ExitStack, suppress
-from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
 
 import gossipgroups as gg
 from tests.docs.test_pages import ROOT, blocks_of
+from tests.support.packages import needs
 from tests.support.waiting import LIMIT, address_of, free_port, wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.skipif(sys.platform == "win32", reason="the servers need fork")]
@@ -58,17 +58,6 @@ worker_proc_alive_timeout, worker_max_tasks_per_child = {LIMIT}, 1
 broker_transport_options = dict(data_folder_in="queue", data_folder_out="queue", control_folder="control")
 worker_enable_remote_control = False
 """
-
-
-def report_missing(what):
-    report = pytest.fail if os.environ.get("GOSSIPGROUPS_SERVERS") == "required" else pytest.skip
-    report(f"needs {what}")
-
-
-def needs(*packages):
-    for package in packages:
-        if find_spec(package) is None:
-            report_missing(f"the package {package}")
 
 
 class Site:

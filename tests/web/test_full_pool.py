@@ -1,7 +1,8 @@
 """Monitoring while the application's handlers occupy all of its threads, as in a database outage."""
 
+import json
 import threading
-from contextlib import asynccontextmanager
+from contextlib import aclosing, asynccontextmanager
 
 import anyio
 import httpx
@@ -9,6 +10,8 @@ import pytest
 
 import gossipgroups as gg
 from gossipgroups.web import make_app
+from gossipgroups.web.live import LiveState
+from gossipgroups.web.source import Source
 from tests.support.waiting import LIMIT
 
 LOOPS = {
@@ -48,4 +51,13 @@ def test_route_answers(loop, path):
             assert (await client.get(path)).status_code == 200
 
     with gg.get_coordinator("gossip:///outage") as coordinator:
+        anyio.run(main, **loop)
+
+
+def test_live_page_gets_its_data(loop):
+    async def main():
+        async with full_pool(), aclosing(LiveState(Source(coordinator)).texts()) as texts:
+            assert json.loads(await anext(texts))["member_id"] == "a"
+
+    with gg.get_coordinator("gossip:///outage", "a") as coordinator:
         anyio.run(main, **loop)

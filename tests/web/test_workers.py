@@ -1,22 +1,25 @@
-"""The metrics of `make_app(all_workers=True)`. `tests/servers` scrapes real servers."""
+"""The metrics of workers that share a listening socket. `tests/servers` scrapes real servers."""
 
 import os
 import signal
+import socket
 import subprocess
 import sys
 from contextlib import ExitStack, contextmanager
 
 import pytest
 from fastapi.testclient import TestClient
+from prometheus_client.openmetrics.parser import text_string_to_metric_families as parse_openmetrics
+from prometheus_client.parser import text_string_to_metric_families as parse_text
 
 import gossipgroups as gg
-from gossipgroups.runtime.admin import server
-from gossipgroups.runtime.admin.manager import identify_manager
-from gossipgroups.web import make_app
+from gossipgroups.runtime.admin import listeners
+from gossipgroups.web import CoordinatorCollector, make_app, workers
 from gossipgroups.web.metrics import EMPTY_STATS, WorkersScrape
+from gossipgroups.web.workers import WorkersReport
 from tests.support.local_socket import wait_for_local_socket
+from tests.support.process import spawned
 from tests.support.waiting import LIMIT, address_of, free_port, wait_until
-from tests.web.test_app import parse_openmetrics, parse_text
 
 pytestmark = [
     pytest.mark.usefixtures("own_runtime_directory"),
@@ -24,30 +27,41 @@ pytestmark = [
 ]
 
 NODE = """
-import os, sys, gossipgroups
-if sys.argv[2] == "grandchild" and os.fork():
-    os.wait()
-    sys.exit()
+import sys, gossipgroups
 with gossipgroups.get_coordinator(sys.argv[1]) as coordinator:
     print(coordinator.node.address, flush=True)
-    sys.stdin.read()
+    for line in sys.stdin:
+        exec(line)
+        print(flush=True)
 """
 
 
 @pytest.fixture
-def as_worker(monkeypatch):
-    """Make this process a worker of the same gunicorn as its own children."""
-    monkeypatch.setenv("SERVER_SOFTWARE", "gunicorn/23.0.0")
-    monkeypatch.setattr(os, "getppid", os.getpid)
+def port(monkeypatch):
+    """The listening socket of this worker, and its only one, whatever other tests have left open."""
+    find_open, earlier = listeners._find_open, set(listeners._find_open())
+    monkeypatch.setattr(listeners, "_find_open", lambda: set(find_open()) - earlier)
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        yield listener
 
 
 @contextmanager
-def node_process(url="gossip:///shop", relation="child", **environment):
-    command = [sys.executable, "-c", NODE, url, relation]
+def node_process(*inherited, url="gossip:///shop"):
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
-    with subprocess.Popen(command, env=os.environ | environment, text=True, **pipes) as process:
+    descriptors = [sock.fileno() for sock in inherited]
+    with spawned(sys.executable, "-c", NODE, url, pass_fds=descriptors, text=True, **pipes) as process:
         wait_for_local_socket(process.stdout.readline().strip())
         yield process
+
+
+@contextmanager
+def frozen(process):
+    process.send_signal(signal.SIGSTOP)
+    os.waitpid(process.pid, os.WUNTRACED)
+    try:
+        yield
+    finally:
+        process.send_signal(signal.SIGCONT)
 
 
 @contextmanager
@@ -57,98 +71,159 @@ def running(url="gossip:///shop", name=None):
         yield coordinator
 
 
-def scrape(coordinator, **options):
-    return TestClient(make_app(coordinator, all_workers=True)).get("/metrics", **options)
+def client_of(coordinator, port):
+    return TestClient(make_app(coordinator), base_url=f"http://127.0.0.1:{port.getsockname()[1]}")
 
 
-def workers_in(reply):
-    (family,) = [family for family in parse_text(reply.text) if family.name == "gossipgroups_reachable"]
-    return sorted(sample.labels["worker"] for sample in family.samples)
+def scrape(client):
+    return list(parse_text(client.get("/metrics").text))
+
+
+def samples_of(families, name):
+    (family,) = [family for family in families if family.name == f"gossipgroups_{name}"]
+    return family.samples
+
+
+def workers_in(families):
+    return sorted(sample.labels.get("worker") for sample in samples_of(families, "reachable"))
+
+
+def pids_in(families):
+    return {int(worker.partition("-")[0]) for worker in workers_in(families)}
+
+
+def omitted_in(families):
+    samples = samples_of(families, "omitted_workers")
+    return {sample.labels["reason"]: sample.value for sample in samples if sample.value}
 
 
 def label_of(coordinator):
     return f"{os.getpid()}-{coordinator.node.node_id.hex()[:4]}"
 
 
-def wait_for_pids(coordinator, *pids):
+def wait_for(client, siblings, omitted):
     """A busy machine can make a worker miss a scrape."""
 
     def scraped():
-        return {int(worker.partition("-")[0]) for worker in workers_in(scrape(coordinator))}
+        families = scrape(client)
+        return pids_in(families), omitted_in(families)
 
-    wait_until(lambda: scraped() == set(pids), scraped)
+    wait_until(lambda: scraped() == ({os.getpid(), *(each.pid for each in siblings)}, omitted), scraped)
 
 
 @pytest.mark.long
-def test_only_responsive_workers_of_the_same_server_and_cluster_are_reported(as_worker):
-    with running() as coordinator, node_process() as sibling, ExitStack() as strangers:
-        strangers.enter_context(node_process("gossip:///another-service"))
-        strangers.enter_context(node_process(relation="grandchild"))  # another replica
-        strangers.enter_context(node_process(SERVER_SOFTWARE=""))  # a seed that the same shell has started
-        wait_for_pids(coordinator, os.getpid(), sibling.pid)
-        sibling.send_signal(signal.SIGSTOP)
-        try:
-            wait_for_pids(coordinator, os.getpid())
-        finally:
-            sibling.send_signal(signal.SIGCONT)
-        wait_for_pids(coordinator, os.getpid(), sibling.pid)
+def test_workers_are_the_processes_of_the_same_socket_and_cluster(port):
+    with running() as coordinator, node_process(port) as sibling, ExitStack() as strangers:
+        strangers.enter_context(node_process(port, url="gossip:///another-service"))
+        another_port = strangers.enter_context(socket.create_server(("127.0.0.1", 0)))
+        replica = strangers.enter_context(node_process(another_port))  # it has the same parent
+        client = client_of(coordinator, port)
+        wait_for(client, [sibling], {})
+        wait_for(client_of(coordinator, another_port), [replica], {})
+
+        print(f"import os; os.close({port.fileno()})", file=sibling.stdin, flush=True)  # as its stop begins
+        sibling.stdout.readline()
+        wait_for(client, [sibling], {})
+
         sibling.kill()  # its socket's file remains
         sibling.wait(LIMIT)
-        assert workers_in(scrape(coordinator)) == [label_of(coordinator)]
+        wait_for(client, [], {})
 
 
-def test_series_differ_from_plain_ones_only_in_the_worker(as_worker):
+@pytest.mark.long
+def test_frozen_process_counts_as_omitted_unless_it_is_known_to_be_no_worker(port):
+    with running() as coordinator, node_process(port) as sibling, node_process() as seed:
+        client = client_of(coordinator, port)
+        wait_for(client, [sibling], {})
+        with frozen(sibling), frozen(seed):
+            assert omitted_in(scrape(client)) == {"no reply": 1}
+            assert omitted_in(scrape(client_of(coordinator, port))) == {"no reply": 2}
+        wait_for(client, [sibling], {})
+
+
+@pytest.mark.long
+def test_collector_reports_all_workers_unless_it_has_a_port_of_its_own(port):
+    with running() as coordinator:
+        collector = CoordinatorCollector(coordinator)
+        assert workers_in(collector.collect()) == [None]
+        with node_process(port) as sibling:
+            wait_until(lambda: len(workers_in(collector.collect())) == 2, "the sibling")
+            with socket.create_server(("127.0.0.1", 0)):
+                assert workers_in(collector.collect()) == [label_of(coordinator)]
+            sibling.kill()
+        assert workers_in(collector.collect()) == [label_of(coordinator)]
+
+
+def fake_sibling(monkeypatch, outcome):
+    monkeypatch.setattr(workers, "query_each", lambda paths, command: {"sibling.sock": outcome})
+
+
+def row_of(stats):
+    return {"pid": 1, "node_id": "abcdef", "stats": stats, "holds_all": True}
+
+
+def test_series_differ_from_plain_ones_only_in_the_worker(port, monkeypatch):
     def series_of(families):
+        families = [family for family in families if family.name != "gossipgroups_omitted_workers"]
         return [(sample.name, sample.labels) for family in families for sample in family.samples]
 
     with running(name="a") as first, running(name="b") as second:
         first.join_group("g\udcff", create=True).get(LIMIT)
-        plain = series_of(parse_text(TestClient(make_app(second)).get("/metrics").text))
+        plain = series_of(CoordinatorCollector(second).collect())
+        fake_sibling(monkeypatch, [row_of(second.stats())])
         # The parser of OpenMetrics is strict about the order of families and buckets.
-        reply = scrape(first, headers={"accept": "application/openmetrics-text; version=1.0.0"})
-        both = series_of(parse_openmetrics(reply.text))
-        for worker in (label_of(first), label_of(second)):
-            own = [(name, labels) for name, labels in both if labels["worker"] == worker]
+        accept = {"accept": "application/openmetrics-text; version=1.0.0"}
+        merged = series_of(parse_openmetrics(client_of(first, port).get("/metrics", headers=accept).text))
+        for worker in (label_of(first), label_of(second), "1-abcd"):
+            own = [(name, labels) for name, labels in merged if labels["worker"] == worker]
             assert own == [(name, labels | {"worker": worker}) for name, labels in plain]
     assert not any("worker" in labels for _, labels in plain)
 
 
-def test_worker_that_waits_for_a_seed_reports_the_others(as_worker):
-    with gg.get_coordinator(f"gossip://127.0.0.1:{free_port()}/shop", "new", on_ready=print) as waiting:
-        assert scrape(waiting).status_code == 503
-        with running() as sibling:
-            assert workers_in(scrape(waiting)) == [label_of(sibling)]
-
-
-def test_process_that_lacks_the_query_is_left_out(as_worker, monkeypatch):
-    def refuse(*_):
-        raise gg.InvalidValue("node None is no longer running in this process")
-
+def test_lone_process_reports_only_the_given_coordinator(port):
     with running(name="a") as coordinator, running(name="b"):
-        monkeypatch.setattr(server, "_run_query", refuse)
-        assert workers_in(scrape(coordinator)) == [label_of(coordinator)]
+        families = scrape(client_of(coordinator, port))
+        assert (workers_in(families), omitted_in(families)) == ([label_of(coordinator)], {})
+
+
+def test_worker_that_waits_for_a_seed_reports_the_others_and_its_own_absence(port, monkeypatch):
+    with gg.get_coordinator(f"gossip://127.0.0.1:{free_port()}/shop", "new", on_ready=print) as waiting:
+        client = client_of(waiting, port)
+        assert client.get("/metrics").status_code == 503
+        fake_sibling(monkeypatch, [row_of(EMPTY_STATS), row_of(None)])
+        families = scrape(client)
+        assert (workers_in(families), omitted_in(families)) == (["1-abcd"], {"not joined": 2})
+
+
+@pytest.mark.parametrize(
+    ("error", "omitted"),
+    [
+        (ConnectionResetError("it cannot start a thread"), {"no reply": 1}),
+        (FileNotFoundError("it has exited"), {}),
+        (gg.GossipError("its release lacks the query"), {}),
+    ],
+    ids=str,
+)
+def test_failed_query_is_an_omission_if_the_process_may_be_a_worker(error, omitted, port, monkeypatch):
+    fake_sibling(monkeypatch, error)
+    with running() as coordinator:
+        families = scrape(client_of(coordinator, port))
+        assert (workers_in(families), omitted_in(families)) == ([label_of(coordinator)], omitted)
 
 
 def test_worker_of_another_release_may_lack_a_counter():
     stats = {key: value for key, value in EMPTY_STATS.items() if key != "stalls"}
-    families = {family.name: family for family in WorkersScrape({"1-a": stats}, None).collect()}
-    assert [sample.value for sample in families["gossipgroups_stalls"].samples] == [0]
+    families = WorkersScrape(WorkersReport({"1-a": stats}), None).collect()
+    assert [sample.value for sample in samples_of(families, "stalls")] == [0]
 
 
-def test_process_without_a_manager_reports_only_its_own_coordinator():
-    assert identify_manager() is None
-    with running(name="a") as coordinator, running(name="b"):
-        assert workers_in(scrape(coordinator)) == [label_of(coordinator)]
-
-
-def test_worker_without_a_local_socket_reports_itself_and_warns_once(as_worker, caplog):
-    with gg.get_coordinator("gossip:///shop?local_socket=0") as coordinator:
-        client = TestClient(make_app(coordinator, all_workers=True))
-        for _ in range(2):
-            assert workers_in(client.get("/metrics")) == [label_of(coordinator)]
+def test_worker_without_a_local_socket_counts_the_other_nodes_of_its_host_and_warns_once(port, caplog):
+    url = "gossip:///shop?local_socket=0"
+    with gg.get_coordinator(url, "a") as coordinator:
+        client = client_of(coordinator, port)
+        assert omitted_in(scrape(client)) == {}
+        assert "no local socket" not in caplog.text
+        with gg.get_coordinator(url, "b"):
+            wait_until(lambda: omitted_in(scrape(client)) == {"no socket": 1}, "the other node")
+            assert workers_in(scrape(client)) == [label_of(coordinator)]
     assert caplog.text.count("because it has no local socket") == 1
-
-
-def test_number_of_workers_is_refused():
-    with pytest.raises(gg.InvalidValue, match="'all_workers' must be True or False, got 4"):
-        make_app(lambda: None, all_workers=4)

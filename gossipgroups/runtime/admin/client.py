@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import socket
+from collections.abc import Iterable
 from contextlib import ExitStack
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any
@@ -35,30 +36,37 @@ def query(path: Path, command: Fields, timeout: float = REPLY_TIMEOUT) -> list[F
 
 def query_all(command: Fields, timeout: float = REPLY_TIMEOUT) -> tuple[dict[Path, list[Fields]], list[int]]:
     """Return the rows from each socket whose process accepts the request, and the PIDs of hung processes."""
-    replies: dict[Path, list[Fields]] = {}
-    silent: list[int] = []
+    pids = list_sockets()
+    outcomes = query_each(pids, command, timeout)
+    # After any other error, the process has exited, or its release lacks this query or protocol version.
+    replies = {path: outcome for path, outcome in outcomes.items() if isinstance(outcome, list)}
+    silent = [pids[path] for path, outcome in outcomes.items() if isinstance(outcome, TimeoutError)]
+    return replies, sorted(silent)
+
+
+def query_each(
+    paths: Iterable[Path], command: Fields, timeout: float = REPLY_TIMEOUT
+) -> dict[Path, list[Fields] | OSError | GossipError]:
+    """Return for each socket its rows, or the error that `query` would raise."""
+    outcomes: dict[Path, list[Fields] | OSError | GossipError] = {}
     # Send all requests before reading any reply, so that hung processes time out concurrently.
     with ExitStack() as connections:
-        pending: list[tuple[Path, int, socket.socket]] = []
-        for path, pid in list_sockets().items():
+        pending: dict[Path, socket.socket] = {}
+        for path in paths:
             try:
-                pending.append((path, pid, connections.enter_context(_send_request(path, command, timeout))))
-            except TimeoutError:
-                silent.append(pid)
-            except OSError:
-                pass  # the process exited
+                pending[path] = connections.enter_context(_send_request(path, command, timeout))
+            except OSError as error:
+                outcomes[path] = error
         deadline = monotonic() + timeout
-        for path, pid, connection in pending:
+        for path, connection in pending.items():
             try:
                 connection.settimeout(max(0.001, deadline - monotonic()))  # 0 would not wait at all
                 connection.recv(1, socket.MSG_PEEK)
                 connection.settimeout(timeout)  # it has started replying, so it is not hung
-                replies[path] = _read(connection, command)
-            except TimeoutError:
-                silent.append(pid)
-            except (OSError, GossipError):
-                pass  # the process exited, or runs a release that lacks this query or protocol version
-    return replies, sorted(silent)
+                outcomes[path] = _read(connection, command)
+            except (OSError, GossipError) as error:
+                outcomes[path] = error
+    return outcomes
 
 
 def _send_request(path: Path, command: Fields, timeout: float) -> socket.socket:

@@ -69,6 +69,11 @@ class LocalSocket:
         # Worker threads outlive cancellation. The lock stops a late `open` from undoing `close`.
         self._lock = native("_thread").allocate_lock()
 
+    @property
+    def path(self) -> Path | None:
+        """The socket's file, once there has been an attempt to open it."""
+        return self._path
+
     def open(self) -> None:
         """Start listening, and remove sockets left by crashed processes. Raises `OSError` on failure."""
         if not hasattr(socket, "AF_UNIX"):
