@@ -6,8 +6,9 @@ No member is to blame for such a failure, although it looks like any other failu
 from __future__ import annotations
 
 import os
+import socket
 from contextlib import ExitStack, suppress
-from errno import EADDRNOTAVAIL, EMFILE, ENFILE, ENOBUFS, ENOMEM
+from errno import EADDRINUSE, EADDRNOTAVAIL, EMFILE, ENFILE, ENOBUFS, ENOMEM
 from math import inf
 from threading import RLock
 from typing import NamedTuple
@@ -17,10 +18,14 @@ from gossipgroups.clocks import monotonic
 
 WARNING_INTERVAL = 600.0
 """Seconds between the warnings about a shortage that lasts or recurs."""
-SPARE_DESCRIPTORS = 8
-"""A process with fewer is short of them. A failed connection, or another thread, may have just freed some."""
+MIN_SPARE = 8
+"""Fewer descriptors or ports are a shortage, because a failed connection may have just freed some."""
 
 _MEMORY = ("this host has run out of memory or socket buffers", "free memory, or open fewer connections")
+_PORTS = (
+    "this host has no free local port, or no usable local address",
+    "reuse clients and their connections, or check the host's addresses and range of ephemeral ports",
+)
 _PROBLEMS_AND_ADVICE = {
     EMFILE: (
         "this process has run out of file descriptors",
@@ -34,10 +39,8 @@ _PROBLEMS_AND_ADVICE = {
     ENOMEM: _MEMORY,
     # This can also mean that the host has no address of the destination's family. That is never the fault of
     # one member, because all nodes of a cluster use the same family.
-    EADDRNOTAVAIL: (
-        "this host has no free local port, or no usable local address",
-        "reuse clients and their connections, or check the host's addresses and range of ephemeral ports",
-    ),
+    EADDRNOTAVAIL: _PORTS,
+    EADDRINUSE: _PORTS,  # from `bind`, if the client has a local address
 }
 
 
@@ -83,10 +86,10 @@ def _follow_causes(error: BaseException, seen: set[int], *, is_translated: bool)
 
 
 def _quoted_error(error: BaseException) -> OSError | None:
-    """Return the lack of descriptors that a message quotes. A native library such as gRPC gives only text."""
+    """Return the shortage that a message quotes. A native library such as gRPC gives only text."""
     with suppress(Exception):  # the application's `__str__` must not replace its error
         message = str(error).lower()
-        for code in ENFILE, EMFILE:  # the first text contains the second
+        for code in ENFILE, EMFILE, EADDRNOTAVAIL:  # the first text contains the second
             if os.strerror(code).lower() in message:
                 return OSError(code, os.strerror(code))
     return None
@@ -95,24 +98,39 @@ def _quoted_error(error: BaseException) -> OSError | None:
 def _identify(error: OSError, *, is_translated: bool) -> Shortage | None:
     """Return the caller's shortage that a system's error shows, if any.
 
-    A client library translates the errors of its own sockets, whereas an RPC library re-raises the member's
-    as they are, or quotes them. Without a check, a member that leaks descriptors would never be avoided.
+    An HTTP library translates the errors of its own sockets. A bare or quoted error may be the caller's, as
+    from asyncio's streams, or the member's, which an RPC library has raised again. Without a check, a member
+    that leaks descriptors would never be avoided.
     """
     if not isinstance(error.errno, int) or error.errno not in _PROBLEMS_AND_ADVICE:
         return None
-    if not is_translated and _has_spare_descriptors():
-        return None
     problem, advice = _PROBLEMS_AND_ADVICE[error.errno]
+    has_spare = _has_spare_ports if (problem, advice) == _PORTS else _has_spare_descriptors
+    if not is_translated and has_spare():
+        return None
     return Shortage(f"{problem} ({os.strerror(error.errno)})", advice)
 
 
 def _has_spare_descriptors() -> bool:
     with ExitStack() as opened:
         try:
-            for _ in range(SPARE_DESCRIPTORS):
+            for _ in range(MIN_SPARE):
                 opened.callback(os.close, os.open(os.devnull, os.O_RDONLY))
         except OSError as error:
             return error.errno not in _PROBLEMS_AND_ADVICE  # a sandbox may have no such file
+    return True
+
+
+def _has_spare_ports() -> bool:
+    """Bind a few ephemeral ports, which neither listen nor send. Each address family can run out alone."""
+    for family in socket.AF_INET, socket.AF_INET6:
+        with ExitStack() as opened:
+            try:
+                for _ in range(MIN_SPARE):
+                    opened.enter_context(socket.socket(family)).bind(("", 0))
+            except OSError as error:
+                if error.errno == EADDRINUSE:  # any other error may only mean that the host lacks the family
+                    return False
     return True
 
 

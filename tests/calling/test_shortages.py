@@ -4,7 +4,7 @@ import os
 import resource
 import socket
 from contextlib import asynccontextmanager, nullcontext
-from errno import EADDRNOTAVAIL, ECONNREFUSED, EMFILE, ENFILE, ENOBUFS, ENOMEM
+from errno import EADDRINUSE, EADDRNOTAVAIL, ECONNREFUSED, EMFILE, ENFILE, ENOBUFS, ENOMEM
 
 import anyio
 import httpcore2
@@ -80,7 +80,7 @@ def short_of(members):
     return httpx2.MockTransport(answer)
 
 
-@pytest.mark.parametrize("code", [EMFILE, ENFILE, ENOBUFS, ENOMEM, EADDRNOTAVAIL])
+@pytest.mark.parametrize("code", [EMFILE, ENFILE, ENOBUFS, ENOMEM, EADDRNOTAVAIL, EADDRINUSE])
 def test_shortage_is_found_behind_causes_contexts_and_groups(code):
     attempts = chained(OSError("all attempts failed"), cause=ExceptionGroup("", [os_error(code)]))
     error = chained(RuntimeError(), cause=chained(ConnectionError(), context=attempts))
@@ -120,6 +120,22 @@ def test_quoted_error_is_a_shortage_only_while_the_process_lacks_descriptors(cod
     assert find_shortage(error, None) is None
     request.getfixturevalue("exhausted")
     assert find_shortage(error, None).reason.startswith(subject)
+
+
+@pytest.mark.parametrize(
+    "error",
+    [os_error(EADDRNOTAVAIL), os_error(EADDRINUSE), Unavailable(f"connect: {os.strerror(EADDRNOTAVAIL)}")],
+)
+@pytest.mark.parametrize(("bind_error", "is_shortage"), [(EADDRINUSE, True), (EADDRNOTAVAIL, False)])
+def test_untranslated_error_is_a_shortage_only_while_the_host_lacks_ports(
+    error, bind_error, is_shortage, monkeypatch
+):
+    def refuse(sock, address):
+        raise os_error(bind_error)
+
+    assert find_shortage(error, None) is None
+    monkeypatch.setattr(socket.socket, "bind", refuse)
+    assert ("no free local port" in str(find_shortage(error, None))) is is_shortage
 
 
 def test_error_that_cannot_be_printed_is_no_shortage(exhausted):
@@ -269,7 +285,7 @@ async def name_of(member):
     return member.name
 
 
-@pytest.mark.parametrize("code", [EMFILE, ENOMEM, EADDRNOTAVAIL])
+@pytest.mark.parametrize("code", [EMFILE, ENOMEM, EADDRNOTAVAIL, EADDRINUSE])
 @simulated
 async def test_member_whose_own_shortage_is_reraised_in_the_caller_is_avoided(world, code, caplog):
     async def request(member):
