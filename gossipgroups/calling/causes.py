@@ -47,6 +47,18 @@ def arose_in(body: object, error: BaseException) -> bool:
     return any(frame.f_code in codes for frame in frames)
 
 
+def is_timeout(error: BaseException) -> bool:
+    """Return whether an exception of any client library reports that a time limit has passed."""
+    # httpx's classes, like those of many libraries, do not derive from `TimeoutError`.
+    kinds = (kind for cause in _with_causes(error) for kind in type(cause).__mro__)
+    return any(kind.__name__ in ("TimeoutError", "TimeoutException", "TooSlowError") for kind in kinds)
+
+
+def is_pool_timeout(error: BaseException) -> bool:
+    """Return whether a client library has found no free connection in its own pool."""
+    return any(type(cause).__name__ == "PoolTimeout" for cause in _with_causes(error))
+
+
 def _with_causes(error: BaseException) -> Iterator[BaseException]:
     for _ in range(_MAX_DEPTH):
         yield error

@@ -72,9 +72,13 @@ class Outcomes:
             is_rejected = isinstance(call.status, int) and call.status >= 400
             self._count(call, "rejected" if is_rejected else "succeeded")
 
-    def record_cancellation(self, call: Call, now: float) -> None:
-        """Count a cancelled call against its member, unless that had begun to answer."""
-        if not call.has_answered:
+    def record_cancellation(self, call: Call, now: float, *, is_excused: bool) -> None:
+        """Count a cancelled call against its member, unless that had begun to answer, or had no chance to."""
+        if call.has_answered or call.has_outcome:
+            return
+        if is_excused:
+            self.count_cancellation(call)
+        else:
             self.record_failure(call, CANCELLED, now)
 
     def record_failure(self, call: Call, failure: Failure, now: float) -> None:

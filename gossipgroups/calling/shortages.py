@@ -54,6 +54,15 @@ class Shortage(NamedTuple):
         return f"{self.reason}; {self.advice}"
 
 
+LATE_CALLER = Shortage(
+    "the caller's own event loop or thread was too busy to serve the call in time",
+    "move blocking or computing code elsewhere, or make fewer calls at once",
+)
+FULL_POOL = Shortage(
+    "the caller's own pool had no free connection", "close unused responses, or raise the client's limits"
+)
+
+
 def find_shortage(error: BaseException, unrelated: BaseException | None) -> Shortage | None:
     """Return the shortage that has caused an error, if any.
 
@@ -139,15 +148,15 @@ class ShortageLog:
 
     def __init__(self) -> None:
         self._lock = RLock()
-        self._warned_at = -inf
+        self._warned_at: dict[Shortage, float] = {}
 
     def warn(self, shortage: Shortage, group: str) -> None:
-        """Log a warning, unless there was one recently."""
+        """Log a warning, unless there was one about this shortage recently."""
         with self._lock:
             now = monotonic()  # not a caller's clock, because those of different event loops disagree
-            if now < self._warned_at + WARNING_INTERVAL:
+            if now < self._warned_at.get(shortage, -inf) + WARNING_INTERVAL:
                 return
-            self._warned_at = now
+            self._warned_at[shortage] = now
         logger.warning(
             "calls to group %(group_id)r fail on the caller's side: %(reason)s; %(more)s",
             group_id=group,

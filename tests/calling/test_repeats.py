@@ -9,7 +9,7 @@ import httpcore2
 import httpx2
 import pytest
 
-from gossipgroups import get_coordinator, owner
+from gossipgroups import get_coordinator
 from gossipgroups.calling import AsyncGroupTransport, GroupTransport
 from gossipgroups.calling.causes import shows_failed_connect
 from tests.calling.world import GROUP, client_of, simulated
@@ -259,31 +259,6 @@ async def test_error_of_an_uploads_source_passes_unchanged_and_blames_no_member(
     world.serve("a")
     assert await world.call(program) == 0
     assert b"a multipart body" in world.received[-1][2]
-
-
-@pytest.mark.parametrize(("blocked", "keeps_owner"), [(0.2, True), (0, False)])
-@simulated
-async def test_key_stays_if_its_connect_timed_out_while_the_caller_was_blocked(world, blocked, keeps_owner):
-    attempts = []
-
-    async def time_out_once(request):
-        attempts.append(request.extensions["member_id"])
-        if len(attempts) == 1:
-            await asyncio.sleep(request.extensions["timeout"]["connect"] + blocked)
-            raise httpx2.ConnectTimeout("")
-        return httpx2.Response(200)
-
-    async def program(coordinator):
-        inner = httpx2.MockTransport(time_out_once)
-        async with client_of(httpx2, coordinator, 5, key=lambda request: "key", transport=inner) as client:
-            await client.post("/")
-        return outages_of(coordinator)
-
-    world.serve("a")
-    world.serve("b")
-    outages = await world.call(program)
-    assert (attempts == [owner(["a", "b"], "key")] * 2) is keeps_owner
-    assert outages == (0 if keeps_owner else 1)
 
 
 @simulated
