@@ -143,6 +143,8 @@ def _warnings(
 ) -> Iterator[str]:
     if observer.recorder.warning:
         yield observer.recorder.warning
+    if vacuity := observer.recorder.vacuity.find_no_cluster():
+        yield vacuity.text
     if observer.exits:
         hosts = listed([host for host in network.hosts if host in observer.exits])
         yield (

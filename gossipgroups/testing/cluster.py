@@ -87,6 +87,8 @@ class Cluster:
         """The hosts whose latest program has exited without being stopped."""
         self.unchecked: tuple[str, ...] = ()
         """The hosts that the checks did not cover, because their programs exited too early."""
+        self.is_deserted = False
+        """Whether every program had exited by itself before the first step, and none has started since."""
         self._paused: dict[str, Literal["paused", "busy"]] = {}
         self._resumed_at: dict[str, float] = {}
         self._nursery: trio.Nursery
@@ -115,6 +117,7 @@ class Cluster:
         if self._is_running(host):
             return False
         self._finished.discard(host)
+        self.is_deserted = False
         self._scopes[host] = scope = trio.CancelScope()
         previous = self._ended.get(host)
         self._ended[host] = ended = trio.Event()
@@ -203,6 +206,7 @@ class Cluster:
             self.recorder.origin = trio.current_time()
             if always is not None or after_calm is not None:
                 self.unchecked = tuple(host for host in self._hosts if host in self._finished)
+                self.is_deserted = self.unchecked == self._hosts
             for action in actions:
                 if isinstance(action, int | float):
                     await self._wait(action, always)
@@ -306,7 +310,7 @@ class Cluster:
                     if not _reached_no_seed(error):
                         raise
                     self.note(f"{host} could not reach a seed; restarting it")
-                    self.recorder.start_failed(error)
+                    self.recorder.vacuity.start_failed(error)
                 finally:
                     process.change("exited")
                 await trio.sleep(RESTART_DELAY)

@@ -132,12 +132,20 @@ class Schedule:
             - an exception that ends the program;
             - an exception in a callback or handler;
             - an exception of an asyncio task that the program never retrieves;
-            - an `AssertionError` in a job, whose other exceptions count only if they end the program;
+            - an `AssertionError` in a job;
+            - an `AttributeError`, `ImportError`, `NameError` or `TypeError` in a job that is retried;
             - with `sockets=True`, an `AssertionError` that a server logs;
             - a cleanup that takes over 600 s, in which case the error shows where the program was waiting.
 
-            A `RuntimeWarning` reports a run that has tested less than it seems to, for example because
-            programs exited too early to be checked.
+            A run that has tested nothing also fails, with an `AssertionError`:
+
+            - the coordinators of different hosts never saw each other;
+            - every run of a retried job raised within a second;
+            - the program has jobs, but none started, although the schedule has no step;
+            - there is an `always` or `after_calm` check, and every program exited before the first step.
+
+            If the schedule's faults may be the reason, or if only some programs exited too early to be
+            checked, the run causes a `RuntimeWarning` instead. To delay the faults, pass `ready`.
         """
         if not isinstance(ready_within, int | float) or not 0 <= ready_within < inf:
             raise InvalidValue(
@@ -161,6 +169,7 @@ class Schedule:
                     else nullcontext(play) as main
                 ):
                     run_in_virtual_time(self.seed, main)
+                _fail_if_vacuous(cluster)
             except BaseException as group:
                 error = first_exception(group)  # hypothesis distinguishes failures by their origin
                 self._annotate(error, cluster, page)
@@ -201,16 +210,29 @@ def _is_missing_asyncio(error: BaseException) -> bool:
     return isinstance(error, RuntimeError | InvalidValue) and any(text in str(error) for text in symptoms)
 
 
+def _fail_if_vacuous(cluster: Cluster) -> None:
+    """Raise if the checks passed only because the programs did no work."""
+    for vacuity in cluster.recorder.vacuity.findings():
+        if vacuity.is_proven:
+            raise AssertionError(vacuity.text) from vacuity.cause
+    if cluster.is_deserted:
+        raise AssertionError(f"nothing was tested: {_describe_unchecked(cluster)}")
+
+
 def _warning_of(cluster: Cluster) -> str | None:
     """Return why a run that passed has tested less than it seems to, if it has."""
     if cluster.recorder.warning:
         return cluster.recorder.warning
-    if cluster.unchecked:
-        return (
-            f"the checks did not cover {', '.join(cluster.unchecked)}, where the program exited by "
-            "itself; checks receive only the running hosts, so make it run until it is stopped"
-        )
-    return None
+    if vacuity := next(cluster.recorder.vacuity.findings(), None):
+        return f"{vacuity.text}. If the faults came too early, pass a 'ready' check to play"
+    return _describe_unchecked(cluster) if cluster.unchecked else None
+
+
+def _describe_unchecked(cluster: Cluster) -> str:
+    return (
+        f"the checks did not cover {', '.join(cluster.unchecked)}, where the program exited by "
+        "itself; checks receive only the running hosts, so make it run until it is stopped"
+    )
 
 
 class _Timeline(str):

@@ -125,12 +125,12 @@ def test_play_names_the_backend_that_it_cannot_infer():
         Schedule(("a",)).play(lambda host: programs[host](host), within=1)
 
 
-def test_play_warns_if_no_cluster_forms():
+def test_play_fails_if_no_cluster_forms():
     async def program(host):
         async with gg.get_coordinator("gossip://shop", host) as coordinator:
             await coordinator.wait_stopped()
 
-    with pytest.warns(RuntimeWarning, match="no cluster formed.*gossip:///shop"):
+    with pytest.raises(AssertionError, match=r"no cluster formed.*gossip:///shop"):
         Schedule(("a", "b")).play(program, always=lambda running: True, within=5)
 
 
@@ -142,9 +142,9 @@ def test_play_names_the_variable_that_has_seeds_for_real_hosts(monkeypatch, is_e
         async with gg.get_coordinator(None if is_exported else "gossip://seed-1", host) as coordinator:
             await coordinator.wait_stopped()
 
-    with pytest.warns(RuntimeWarning, match="no cluster formed") as caught:
+    with pytest.raises(AssertionError, match="no cluster formed") as caught:
         Schedule(("a", "b")).play(program, always=lambda running: True, within=5)
-    assert ("GOSSIPGROUPS_SEEDS, so unset it" in str(caught[0].message)) == is_exported
+    assert ("GOSSIPGROUPS_SEEDS, so unset it" in str(caught.value)) == is_exported
 
 
 def test_objects_show_their_state(coordinator):

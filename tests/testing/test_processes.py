@@ -203,7 +203,7 @@ def test_sys_exit_fails_the_run_only_with_an_error_status(backend):
     async def exit_with(status):
         sys.exit(status)
 
-    with pytest.warns(RuntimeWarning, match="exited by itself"):
+    with pytest.raises(AssertionError, match="exited by itself"):
         play(lambda host: exit_with(0), backend=backend, after_calm=lambda up: not up)
     with pytest.raises(SystemExit, match="143"):
         play(lambda host: exit_with(143), backend=backend)

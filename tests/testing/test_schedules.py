@@ -391,8 +391,7 @@ def sleep_for(backend: Backend, seconds: Callable[[str], float]):
 @pytest.mark.parametrize(
     ("check", "lifetimes", "unchecked"),
     [
-        ("after_calm", (0, 0, 0), "one, two, three"),
-        ("always", (0, 0, 0), "one, two, three"),
+        ("always", (0, 0, 99), "one, two"),
         ("after_calm", (99, 0, 99), "two"),
         ("after_calm", (6, 6, 7), "one, two, three"),
     ],
@@ -402,6 +401,14 @@ def test_program_that_exits_before_it_is_checked_causes_a_warning(backend, check
     with pytest.warns(RuntimeWarning, match=f"did not cover {unchecked}, where") as caught:
         Schedule(HOSTS).play(program, backend=backend, within=5, **{check: lambda up: True})
     assert caught[0].filename == __file__
+
+
+@pytest.mark.parametrize("backend", BACKENDS)
+@pytest.mark.parametrize("check", ["always", "after_calm"])
+def test_run_fails_if_every_program_exits_before_the_first_step(backend, check):
+    program = sleep_for(backend, lambda host: 0)
+    with pytest.raises(AssertionError, match="nothing was tested: the checks did not cover one, two, three"):
+        Schedule(HOSTS).play(program, backend=backend, within=5, **{check: lambda up: True})
 
 
 def test_expected_exits_cause_no_warning() -> None:

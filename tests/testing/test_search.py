@@ -106,14 +106,14 @@ def test_it(schedule):
 
 
 @pytest.mark.long
-def test_search_warns_of_a_program_that_exits_immediately():
+def test_search_warns_of_a_program_that_exits_early():
     source = """
 @settings(PATIENT, max_examples=2)
 @given(CRASHES)
 def test_it(schedule):
-    schedule.play(lambda host: trio.sleep(0), after_calm=lambda up: True, within=1)
+    schedule.play(lambda host: trio.sleep(0 if host == "one" else 999), after_calm=lambda up: True, within=1)
 """
-    assert "warning: in test_it, the checks did not cover one, two, three" in run(source).stdout
+    assert "warning: in test_it, the checks did not cover one, where" in run(source).stdout
 
 
 @pytest.mark.long

@@ -1,0 +1,184 @@
+"""A run that has tested nothing fails and says why, whereas a sound program passes under any faults."""
+
+import asyncio
+import time
+from itertools import count
+
+import pytest
+import trio
+
+import gossipgroups as gg
+from gossipgroups.testing import Crash, Partition, Schedule, Wait, history_of
+
+pytestmark = pytest.mark.long
+
+HOSTS = ("alpha", "beta", "gamma")
+CRASH = (Crash("alpha"), Wait(3))
+BACKENDS = ("asyncio", "trio", "threads")
+KINDS = ("single", "shards", "keys")
+
+
+def job_program(backend, kind, work, *, after=0, **options):
+    """Return a program whose job waits `after` seconds, calls `work` with its shard or key, and idles."""
+    run, start, arguments = {
+        "single": (gg.run_in_one, gg.start_in_one, ()),
+        "shards": (gg.run_shards, gg.start_shards, (3,)),
+        "keys": (gg.run_keys, gg.start_keys, (gg.KeySet(["a", "b", "c"], count=2),)),
+    }[kind]
+    sleep = trio.sleep if backend == "trio" else asyncio.sleep
+
+    async def job(*item):
+        if after:
+            await sleep(after)
+        work(*item)
+        await sleep(1e6)
+
+    def blocking_job(*values):
+        *item, stop = values
+        if not stop.wait(after):
+            work(*item)
+            stop.wait()
+
+    async def program(host):
+        async with gg.open_coordinator(host) if backend == "trio" else gg.get_coordinator() as coordinator:
+            await coordinator.join_group("workers", create=True)
+            await run(coordinator, "workers", *arguments, job, **options)
+
+    def blocking_program(host):
+        with gg.get_coordinator() as coordinator:
+            coordinator.join_group("workers", create=True).get()
+            start(coordinator, "workers", *arguments, blocking_job, **options).get()
+
+    return blocking_program if backend == "threads" else program
+
+
+def play(program, steps=CRASH, backend="asyncio", **options):
+    Schedule(HOSTS, steps).play(program, backend=backend, always=lambda up: True, within=5, **options)
+
+
+def fail(*item):
+    raise ConnectionRefusedError("no database")
+
+
+@pytest.mark.parametrize("backend", BACKENDS)
+@pytest.mark.parametrize("kind", KINDS)
+def test_job_that_always_raises_at_once_fails_the_run(backend, kind):
+    with pytest.raises(AssertionError, match="job of 'workers' was not tested, because each") as caught:
+        play(job_program(backend, kind, fail), backend=backend)
+    assert isinstance(caught.value.__cause__, ConnectionRefusedError)
+    assert history_of(caught.value).entries
+
+
+@pytest.mark.parametrize("backend", BACKENDS)
+@pytest.mark.parametrize("kind", KINDS)
+def test_bug_in_a_job_fails_the_run_although_the_job_is_retried(backend, kind):
+    with pytest.raises(TypeError, match="has no len"):
+        play(job_program(backend, kind, lambda *item: len(None), after=2), backend=backend)
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_job_that_recovers_passes(kind):
+    calls = count()
+    play(job_program("asyncio", kind, lambda *item: next(calls) < 2 and fail()))
+    assert next(calls) > 2
+
+
+@pytest.mark.parametrize(("kind", "poisoned"), [("shards", 0), ("keys", "a")])
+def test_job_with_one_failing_part_passes(kind, poisoned):
+    failures = []
+
+    def work(item):
+        if item == poisoned:
+            failures.append(item)
+            fail()
+
+    play(job_program("asyncio", kind, work))
+    assert len(failures) > 1
+
+
+def test_program_may_handle_the_exception_of_a_job_that_is_not_retried():
+    program = job_program("asyncio", "single", lambda: len(None), retry=False)
+    handled = []
+
+    async def careful_program(host):
+        try:
+            await program(host)
+        except TypeError:
+            handled.append(host)
+        await asyncio.Event().wait()
+
+    play(careful_program)
+    assert handled
+
+
+def test_job_that_raises_after_some_work_passes():
+    play(job_program("asyncio", "single", fail, after=2))
+
+
+def test_job_that_raises_only_after_a_fault_causes_a_warning():
+    program = job_program("asyncio", "single", fail)
+
+    async def late_program(host):
+        await asyncio.sleep(6)
+        await program(host)
+
+    with pytest.warns(RuntimeWarning, match="each of its runs raised.*pass a 'ready' check"):
+        play(late_program)
+
+
+def test_job_that_never_starts_fails_a_run_without_faults():
+    with pytest.raises(AssertionError, match=r"never started, even without faults.*min_members"):
+        play(job_program("asyncio", "single", print, min_members=4), steps=())
+
+
+def test_faults_may_keep_a_job_from_starting():
+    started = []
+    program = job_program("asyncio", "single", lambda: started.append(time.time()), majority=gg.Majority(3))
+    play(program, steps=(Crash("alpha"), Crash("beta")))
+    assert not started
+
+
+def member_program(url, delays=None, **options):
+    async def program(host):
+        await asyncio.sleep((delays or {}).get(host, 0))
+        async with gg.get_coordinator(url.format(host=host), **options):
+            await asyncio.Event().wait()
+
+    return program
+
+
+async def idle(coordinator):
+    await asyncio.Event().wait()
+
+
+@pytest.mark.parametrize("steps", [(), CRASH], ids=["no faults", "crash"])
+@pytest.mark.parametrize(
+    ("url", "options", "cause"),
+    [
+        ("gossip://seed-1,seed-2/shop", {}, "seed-1"),
+        ("gossip://seed-1,seed-2/shop", {"on_ready": idle}, "alpha, beta, gamma never saw each other"),
+        ("gossip:///{host}", {}, "alpha, beta, gamma never saw each other"),
+    ],
+    ids=["failed start", "endless start", "separate clusters"],
+)
+def test_run_fails_if_no_cluster_forms(url, options, cause, steps):
+    with pytest.raises(AssertionError, match=f"no cluster formed, so nothing was tested: .*{cause}"):
+        play(member_program(url, **options), steps, ready=lambda up: True)
+
+
+def test_crash_of_a_seed_that_has_not_started_causes_only_a_warning():
+    program = member_program("gossip://alpha?bind=0.0.0.0:7946", {"alpha": 6})
+    with pytest.warns(RuntimeWarning, match="no cluster formed.*pass a 'ready' check"):
+        play(program)
+
+
+def test_cluster_that_forms_after_the_faults_passes():
+    program = member_program("gossip://alpha?bind=0.0.0.0:7946", {"alpha": 6})
+    play(program, steps=(Partition({"alpha"}), Wait(3)))
+
+
+def test_one_coordinator_needs_no_peer():
+    async def program(host):
+        await (member_program("gossip:///shop")(host) if host == "beta" else asyncio.Event().wait())
+
+    play(program)
