@@ -35,7 +35,7 @@ SCRIPTS = {
         "sims.scorecard": Script("compare with earlier releases", 3 * MINUTE, 20, "--max-nodes 6"),
         "sims.repair": Script("time and bytes of large repairs", 60),
         "sims.endurance": Script("days under one fault", 10 * MINUTE, 20, "--hours 2"),
-        "sims.overlaps": Script("jobs that run twice or not at all", 3 * MINUTE, 15, "--workers 3 --runs 1"),
+        "sims.overlaps": Script("jobs that run twice or are idle", 3 * MINUTE, 15, "--workers 3 --runs 1"),
         "sims.leases": Script("whether majority leases hold", 30),
         "sims.soak virtual": Script(
             "memory leaks in a day of churn",
