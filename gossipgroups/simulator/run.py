@@ -13,9 +13,9 @@ from functools import partial
 import trio
 
 from gossipgroups.errors import first_exception
+from gossipgroups.simulator.naming import listed
 from gossipgroups.simulator.network import ScenarioNetwork
 from gossipgroups.simulator.observer import Observer
-from gossipgroups.simulator.output import listed
 from gossipgroups.simulator.programs import Program, workload
 from gossipgroups.simulator.result import Result
 from gossipgroups.simulator.scenario import SUSPENDED, Change, Outage, Scenario, node_name, sides_of
