@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 import pytest
 
 from gossipgroups import get_coordinator
-from gossipgroups.calling import Server
+from gossipgroups.calling import Server, server_member
 from tests.calling.test_server import event_source
 from tests.calling.world import GROUP, config_of
 from tests.support.waiting import LIMIT, wait_until
@@ -20,11 +20,11 @@ OVERTAKING_TIME = 0.2
 def test_update_that_is_delayed_does_not_overwrite_a_later_one(monkeypatch):
     is_delayed, may_continue = threading.Event(), threading.Event()
 
-    def delay_first(group, capabilities, member_id):
+    def delay_first(*arguments):
         if not is_delayed.is_set():
             is_delayed.set()
             may_continue.wait(LIMIT)
-        return send(group, capabilities, member_id)
+        return send(*arguments)
 
     url = "gossip:///calls?bind=127.0.0.1:0"
     with get_coordinator(url, "a", seeds=()) as coordinator, ThreadPoolExecutor() as threads:
@@ -32,8 +32,8 @@ def test_update_that_is_delayed_does_not_overwrite_a_later_one(monkeypatch):
         serving = threads.submit(asyncio.run, server.serve())
         try:
             wait_until(lambda: server._server_member.has_joined)
-            send = coordinator._update
-            monkeypatch.setattr(coordinator, "_update", delay_first)
+            send = server_member.send_update
+            monkeypatch.setattr(server_member, "send_update", delay_first)
             first = threads.submit(server.update, load=1)
             assert is_delayed.wait(LIMIT)
             second = threads.submit(server.update, load=2)
