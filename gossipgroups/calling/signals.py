@@ -17,8 +17,14 @@ from types import FrameType
 import uvicorn
 
 from gossipgroups.api.termination import is_default
+from gossipgroups.calling.uvicorn_internals import listening_sockets
 
 Listener = Callable[[int, FrameType | None], object]
+
+CHECK_INTERVAL = 0.1
+"""Seconds between checks that a plain server has not removed the handler."""
+SHUTDOWN_CHECK_INTERVAL = 0.005
+"""The same while that server shuts down, because a signal before the next check would miss our servers."""
 
 
 class _SharedHandler:
@@ -52,10 +58,26 @@ class _SharedHandler:
         sse-starlette finds that server by this attribute of the current handler. Otherwise it would miss the
         server's stop, which would then wait for ever for an event stream on the server's own port.
         """
-        owner = getattr(self._previous, "__self__", None)
-        return owner if isinstance(owner, uvicorn.Server) else None
+        return _plain_server_of(self._previous)
+
+    def reclaim(self) -> None:
+        """Become the handler again if an earlier plain server has ended, and put back its own predecessor."""
+        current = signal.getsignal(self._number)
+        if current is self:
+            return
+        if _is_stopping(self._previous):
+            self._previous = signal.signal(self._number, self)
+        elif is_default(current):  # a still earlier server has ended, and the displaced one needs the signal
+            signal.signal(self._number, self)
+
+    async def keep_installed(self) -> None:
+        """Call `reclaim` until this is cancelled. uvicorn has no hook for the end of a server."""
+        while True:
+            await asyncio.sleep(SHUTDOWN_CHECK_INTERVAL if _is_stopping(self._previous) else CHECK_INTERVAL)
+            self.reclaim()
 
     def uninstall(self) -> None:
+        self.reclaim()
         current = signal.getsignal(self._number)
         if current is self or not _belongs_to_a_server(current):  # a later server still needs its handler
             self._restore_previous()
@@ -86,8 +108,19 @@ class _SharedHandler:
 
 
 def _belongs_to_a_server(handler: object) -> bool:
-    is_plain_server = isinstance(getattr(handler, "__self__", None), uvicorn.Server)
-    return is_plain_server or isinstance(handler, _SharedHandler)
+    return _plain_server_of(handler) is not None or isinstance(handler, _SharedHandler)
+
+
+def _plain_server_of(handler: object) -> uvicorn.Server | None:
+    owner = getattr(handler, "__self__", None)
+    return owner if isinstance(owner, uvicorn.Server) else None
+
+
+def _is_stopping(handler: object) -> bool:
+    """Return whether this is the handler of a plain server that is shutting down, or has ended."""
+    if (server := _plain_server_of(handler)) is None:
+        return False
+    return server.should_exit or (server.started and not listening_sockets(server))
 
 
 @contextmanager
@@ -99,9 +132,12 @@ def listening(number: int, listener: Listener) -> Iterator[None]:
     current = signal.getsignal(number)
     handler = current if isinstance(current, _SharedHandler) else _SharedHandler(number)
     handler.listeners.append(listener)
+    keeper = None if _plain_server_of(handler) is None else asyncio.create_task(handler.keep_installed())
     try:
         yield
     finally:
+        if keeper is not None:
+            keeper.cancel()
         handler.listeners.remove(listener)
         if not handler.listeners:
             handler.uninstall()

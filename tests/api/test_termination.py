@@ -273,6 +273,33 @@ def test_handler_that_is_put_back_after_the_block_acts_as_the_default(start):
     assert start(program).stop() == (KILLED, "", "")
 
 
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("server", "expected"),
+    [
+        ("Server(config, coordinator, 'g')", (0, "served\nwent on", "")),
+        ("uvicorn.Server(config)", (KILLED, "served", "")),
+    ],
+)
+def test_program_goes_on_after_a_server_but_ends_after_a_plain_one(start, leaves, server, expected):
+    pytest.importorskip("uvicorn")
+    program = f"""
+        import asyncio, uvicorn
+        from gossipgroups.calling import Server
+        async def main():
+            async with new() as coordinator:
+                await coordinator.join_group("g", member_id="hosted")
+                config = uvicorn.Config(print, port=0, lifespan="off", log_level="critical")
+                asyncio.get_running_loop().call_soon(say, "running")
+                await {server}.serve()
+                say("served")
+            say("went on")
+        asyncio.run(main())
+    """
+    assert start(program).stop() == expected
+    assert leaves.get(timeout=LIMIT) == "left"
+
+
 @pytest.mark.usefixtures("_default_action")
 class TestHandler:
     def test_lasts_from_the_first_block_to_the_last(self):

@@ -173,3 +173,29 @@ def test_handler_that_the_application_installs_ends_with_the_server(handler):
     with listening(signal.SIGTERM, lambda *_: None):
         signal.signal(signal.SIGTERM, handler)
     assert signal.getsignal(signal.SIGTERM) == before
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("plain_count", [1, 2])
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
+@simulated
+async def test_signal_stops_the_server_after_an_earlier_plain_server_has_ended(world, number, plain_count):
+    async def program(coordinator):
+        original = signal.SIG_DFL if plain_count == 2 else lambda *_: calls.append("program")
+        signal.signal(number, original)
+        plain = [uvicorn.Server(config_of(event_source, port=80 + index)) for index in range(plain_count)]
+        ours = Server(config_of(event_source), coordinator, GROUP)
+        serving = [await start(server) for server in (*plain, ours)]
+        plain[0].should_exit = True
+        await serving[0]
+        await asyncio.sleep(0.01 if plain_count == 1 else 0.2)
+        signal.raise_signal(number)
+        assert (ours.should_exit, calls) == (True, [])
+        await asyncio.gather(*serving)
+        return signal.getsignal(number) is original
+
+    calls = []
+    is_restored = await world.call(program)
+    if plain_count == 1:  # two plain servers that end in this order do not restore it among themselves
+        assert is_restored
+        assert calls == (["program"] if number == signal.SIGTERM else [])
