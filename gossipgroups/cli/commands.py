@@ -137,7 +137,9 @@ def demo(nodes: int, preset: str, http: str | None, as_json: bool) -> None:
 
 
 @gossipgroups.command()
-@click.option("--member-id", metavar="ID", help="Name of this node and member.  [default: hostname-pid]")
+@click.option(
+    "--member-id", metavar="ID", help="Name of this node and member.  [default: hostname-pid-random]"
+)
 @click.option("--group", "groups", multiple=True, metavar="NAME", help="Group to join or create; repeatable.")
 @click.option(
     "--capabilities", metavar="JSON", help="Metadata to publish to the other group members, up to 512 bytes."

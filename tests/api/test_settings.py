@@ -6,6 +6,8 @@ import os
 import pickle
 import random
 import socket
+import subprocess
+import sys
 from dataclasses import asdict
 from urllib.parse import urlencode
 
@@ -116,7 +118,7 @@ def test_coordinator_without_url_joins_the_cluster_in_the_environment(key_file, 
         monkeypatch.setenv("GOSSIPGROUPS_BIND", "")
         with get_coordinator() as coordinator:
             coordinator.join_group("workers", create=True).get(LIMIT)
-            assert seed.get_members("workers").get(LIMIT) == {f"{socket.gethostname()}-{os.getpid()}"}
+            assert seed.get_members("workers").get(LIMIT) == {get_coordinator().member_id}
             assert coordinator.node.key_ids == (KEY.id,)
     assert "GOSSIPGROUPS_KEYS" not in caplog.text
 
@@ -139,7 +141,33 @@ def test_default_member_id_uses_the_pid_of_the_starting_process(monkeypatch):
         parent.setattr(os, "getpid", lambda: 0)
         pickled = pickle.dumps(get_coordinator(seeds=()))
     with pickle.loads(pickled) as coordinator:  # noqa: S301
-        assert coordinator.member_id == coordinator.node.name == f"{socket.gethostname()}-{os.getpid()}"
+        assert coordinator.member_id == coordinator.node.name == get_coordinator().member_id
+        assert coordinator.member_id.startswith(f"{socket.gethostname()}-{os.getpid()}-")
+
+
+def test_default_member_id_is_the_same_before_the_start_and_after_a_restart():
+    coordinator = get_coordinator(seeds=())
+    member_id = coordinator.member_id
+    for _ in range(2):
+        with coordinator:
+            assert coordinator.member_id == member_id
+
+
+@pytest.mark.long
+@pytest.mark.skipif(not hasattr(os, "fork"), reason="needs fork")
+def test_default_member_ids_differ_although_host_name_and_pid_are_equal():
+    program = """
+import os, random, gossipgroups
+os.getpid = lambda: 1
+random.seed(0)
+print(gossipgroups.get_coordinator().member_id, flush=True)
+if child := os.fork():
+    os.waitpid(child, 0)
+else:
+    print(gossipgroups.get_coordinator().member_id)
+"""
+    output = "".join(subprocess.check_output([sys.executable, "-c", program], text=True) for _ in range(2))
+    assert len(set(output.split())) == 4
 
 
 @pytest.mark.parametrize("seed", range(20))
