@@ -162,6 +162,16 @@ def test_watch_that_catches_up_gets_a_local_update_that_is_not_yet_written():
     assert watch.take().capabilities == [0, 1]
 
 
+@pytest.mark.parametrize("is_join_reported", [False, True])
+def test_watch_that_begins_with_an_unwritten_update_does_not_go_back(is_join_reported):
+    observer = Observer().play((0, 0), *["report"] * is_join_reported)
+    state = observer.reporter.state
+    state.memberships.written(state.views["g"]["m"])
+    state.memberships.update("g", "m", encode_capabilities([0, 1]))
+    (log,) = observer.play("watch", "report", (0, 1), "report").logs
+    assert [event.capabilities for event in log] == [[0, 1]]
+
+
 def test_changes_are_queued_only_while_their_group_has_a_watch():
     observer = Observer().play((1, 0), "report")
     (change,), watches = observer.changes, observer.dispatcher.watches

@@ -42,6 +42,8 @@ class MemberChange(NamedTuple):
     """The first `Snapshot.version` that shows a later state of the member than this change."""
     is_update: bool = False
     """Whether the member has stayed on one node since the last report."""
+    is_from_snapshot: bool = False
+    """Whether it is a net change, whose record may show a local update that is not yet written."""
 
 
 def is_present(replica: Replica, record: MembershipRegister) -> bool:
