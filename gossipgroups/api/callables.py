@@ -5,6 +5,8 @@ from __future__ import annotations
 import inspect
 import sys
 from collections.abc import Callable, Coroutine
+from functools import partial
+from types import FunctionType
 from typing import Any, TypeGuard
 
 from gossipgroups.errors import InvalidValue, shortened
@@ -70,3 +72,28 @@ def needs_event_loop(result: object) -> TypeGuard[Coroutine[Any, Any, Any]]:
 def is_exception(error: BaseException) -> bool:
     """Return whether an error is a failure, rather than a cancellation or an exit."""
     return isinstance(error, Exception)
+
+
+def is_same_callback(first: object, second: object) -> bool:
+    """Return whether two callbacks are equal, or are the same code with the same captured objects."""
+    if isinstance(first, partial) and isinstance(second, partial):
+        has_same_arguments = _ids(first.args, first.keywords) == _ids(second.args, second.keywords)
+        return has_same_arguments and is_same_callback(first.func, second.func)
+    if isinstance(first, FunctionType) and isinstance(second, FunctionType):
+        return first.__code__ is second.__code__ and _captured_ids(first) == _captured_ids(second)
+    return first == second
+
+
+def _captured_ids(function: FunctionType) -> dict[object, int]:
+    captured = dict(function.__kwdefaults__ or {})
+    for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
+        try:
+            captured[name] = cell.cell_contents
+        except ValueError:  # the variable has no value yet
+            captured[name] = cell
+    return _ids(function.__defaults__ or (), captured)
+
+
+def _ids(positional: tuple[object, ...], named: dict[str, object]) -> dict[object, int]:
+    """Identity decides, because two empty lists are equal, although they collect different events."""
+    return {key: id(value) for key, value in (*enumerate(positional), *named.items())}

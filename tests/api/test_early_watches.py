@@ -74,7 +74,7 @@ def test_unwatch_works_before_and_after_start(seed):
         coordinator.unwatch_join_group("workers", member_of)
 
 
-def test_watch_survives_a_failed_start_and_ends_with_the_run():
+def test_watch_survives_a_failed_start_and_a_restart():
     with socket.socket(type=socket.SOCK_DGRAM) as holder:
         holder.bind(("127.0.0.1", 0))
         coordinator = gg.get_coordinator(f"gossip://?bind=127.0.0.1:{holder.getsockname()[1]}", seeds=())
@@ -88,8 +88,7 @@ def test_watch_survives_a_failed_start_and_ends_with_the_run():
     coordinator.watch_join_group("workers", second.put)
     with coordinator:
         coordinator.join_group("workers", create=True).get(LIMIT)
-        second.get(timeout=LIMIT)
-    assert first.empty()
+        assert first.get(timeout=LIMIT) == second.get(timeout=LIMIT)
 
 
 def test_invalid_watch_is_rejected_immediately():

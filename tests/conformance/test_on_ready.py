@@ -1,7 +1,6 @@
 """`on_ready`: a start that continues in the background, and the function that follows it."""
 
 import asyncio
-from contextlib import nullcontext
 
 import pytest
 
@@ -160,11 +159,10 @@ def test_blocking_start_refuses_async_functions_while_it_waits():
 
 
 @on(Asyncio, Threads)
-async def test_stop_during_the_wait_removes_the_watches_unless_polled(host):
+async def test_stop_during_the_wait_keeps_the_watches(host):
     async with worker(host, never, list) as w:
         w.coordinator.watch_join_group("g", print)
-    with nullcontext() if getattr(host, "polled", False) else pytest.raises(gg.WatchCallbackNotFound):
-        w.coordinator.unwatch_join_group("g", print)
+    w.coordinator.unwatch_join_group("g", print)
 
 
 @simulated("asyncio")

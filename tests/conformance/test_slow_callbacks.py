@@ -358,21 +358,3 @@ async def test_shielded_callback_that_delays_the_stop_is_reported(host, caplog):
         await a.join_group("g", create=True)
         await host.sleep(1)
     assert ["in linger" in record.stack for record in caplog.records] == [True]
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("seconds", [1, 20])
-@pytest.mark.parametrize("added", ["never", "before", "after"])
-@simulated("asyncio", "threads", "polled")
-async def test_restart_without_the_removed_watches_is_reported(host, added, seconds, caplog):
-    async with host.open("a") as a:
-        a.watch_join_group("g", print)
-    if added == "before":
-        a.watch_join_group("g", repr)
-    expected = [("print", "g")] * (added == "never" and host.kind != "polled")
-    async with host.enter(a.coordinator):
-        if added == "after":
-            a.watch_group("g", repr)
-        await host.sleep(seconds)
-        assert len(caplog.records) == (len(expected) if seconds > 10 else 0)
-    assert [(record.callback, record.group_id) for record in caplog.records] == expected

@@ -36,29 +36,28 @@ async def test_member_id_is_reusable_immediately_after_a_stop(host):
 
 
 @on(Asyncio, Threads)
-async def test_restarted_coordinator_is_a_new_node_that_keeps_its_handlers(host):
+async def test_restarted_coordinator_is_a_new_node_that_keeps_its_handlers_and_watches(host):
     async def echo(sender, value):
         return value
 
     (a,) = await host.start("a")
     async with host.open("b") as b:
-        b.watch_join_group("g", (earlier := []).append)
+        b.watch_join_group("g", (joins := []).append)
     b.answer("g", "t", host.native(echo))
     for number in range(2):
         assert not b.is_started
         async with host.enter(b.coordinator) as b:
-            b.watch_join_group("g", (joins := []).append)
+            joins.clear()
             assert await b.join_group("g", number, create=True) is True
             assert await a.get_member_capabilities("g", "b") == number
             assert (await a.ask("g", "t", number, timeout="1m")).values == {"b": number}
-            await host.until(lambda joins=joins: joins)
+            await host.until(lambda: joins)
             assert joins == [gg.MemberJoinedGroup("g", True, "b")]
         assert await a.get_members("g") == frozenset()
     assert len({node.node_id for node in a.nodes() if node.name == "b"}) == 3
-    if not isinstance(host, Polled):  # whose watches survive a stop
-        assert earlier == []
-        with pytest.raises(gg.WatchCallbackNotFound):
-            b.unwatch_join_group("g", earlier.append)
+    b.unwatch_join_group("g", joins.append)
+    with pytest.raises(gg.WatchCallbackNotFound):
+        b.unwatch_join_group("g", joins.append)
 
 
 @on(Host)

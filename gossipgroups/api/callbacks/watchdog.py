@@ -1,4 +1,4 @@
-"""Warns about callbacks that the application expects, but that do not run."""
+"""Warns about callbacks that hold up later events, or outlast a stop."""
 
 from __future__ import annotations
 
@@ -7,9 +7,8 @@ from dataclasses import dataclass, field
 from itertools import dropwhile
 from math import inf
 from types import FrameType
-from typing import NamedTuple
 
-from gossipgroups.api.callbacks.watches import Kind, MemberEvent, Watch
+from gossipgroups.api.callbacks.watches import MemberEvent, Watch
 from gossipgroups.logs import logger
 from gossipgroups.stacks import describe_frames, stack_reader
 
@@ -41,46 +40,6 @@ class PlainCall:
         elif now >= self._warn_at:
             self._warn_at = inf
             warn_of_stuck_callback(self.watch, self.event, self.frames())
-
-
-class _Removed(NamedTuple):
-    kind: Kind
-    name: str
-
-
-class RemovedWatches:
-    """The watches that a stop removed. The next run has `PATIENCE`, or until its end, to add them again."""
-
-    def __init__(self) -> None:
-        self._groups: dict[str, list[_Removed]] = {}
-        self._warn_at = inf
-
-    def add(self, watches: Iterable[Watch]) -> None:
-        """Record the watches that a stop removes."""
-        self._warn_at = inf
-        for watch in watches:
-            self._groups.setdefault(watch.group, []).append(_Removed(watch.kind, watch.name))
-
-    def replace(self, watch: Watch) -> None:
-        """Forget one removed watch of the same kind. Without one, `watch_group` stands in for all."""
-        removed = self._groups.pop(watch.group, [])
-        if same := [entry for entry in removed if entry.kind is watch.kind]:
-            removed.remove(max(same, key=lambda entry: entry.name == watch.name))
-        if removed and (same or not watch.has_all_events):
-            self._groups[watch.group] = removed
-
-    def check(self, now: float = inf) -> None:
-        """Warn if the time is up. Call it without a time at the end of a run."""
-        self._warn_at = min(self._warn_at, now + PATIENCE)
-        if self._groups and now >= self._warn_at:
-            groups, self._groups = self._groups.copy(), {}
-            for group, removed in groups.items():
-                logger.warning(
-                    "the restarted coordinator no longer calls %(callback)s for group %(group_id)r, because "
-                    "a stop removes all watches; add them before each start, or unwatch before the stop",
-                    callback=", ".join(dict.fromkeys(name for _, name in removed)),
-                    group_id=group,
-                )
 
 
 def warn_of_stuck_callback(watch: Watch, event: MemberEvent, frames: Iterable[FrameType]) -> None:
