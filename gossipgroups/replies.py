@@ -30,7 +30,7 @@ class Replies:
     "unsupported"), or may have run or still run ("gone", "timeout").
     """
     details: dict[str, str] = field(default_factory=dict, compare=False)
-    """Text for people about some failures: an exception's type, a reply's size, or a missing key."""
+    """Text for people about some failures: an exception's type, a reply's size, silence or a missing key."""
 
 
 @dataclass(frozen=True, slots=True)

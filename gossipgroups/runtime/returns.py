@@ -1,4 +1,4 @@
-"""Keeps track of the dead nodes that may still return, so that open calls can wait for them.
+"""Keeps track of the dead nodes that may still return, so that calls wait for them and `ask` lists them.
 
 A node is declared dead after about two seconds of silence, but TCP survives much longer outages. Times are in
 seconds.
@@ -12,7 +12,12 @@ from gossipgroups.config import Config
 from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.groups.view import is_present
 from gossipgroups.protocol.ids import NodeId
+from gossipgroups.protocol.messaging.silent import records_of, without_replaced
 from gossipgroups.protocol.node import Node
+from gossipgroups.protocol.status import Status
+
+AGE_PRECISION = 1.0
+"""A tombstone travels with its age in whole seconds."""
 
 
 class Returns:
@@ -24,6 +29,7 @@ class Returns:
         self._usual_suspicion = config.probe_period + config.silent_timeout
         self._suspected_at: dict[NodeId, float] = {}
         self._deadlines: dict[NodeId, float] = {}
+        self._joined_at = inf
 
     @property
     def next_deadline(self) -> float:
@@ -34,6 +40,8 @@ class Returns:
         """Update `expected`. Call this before a snapshot consumes the changes, with the last one's `lost`."""
         if node.state.nodes_changed:
             live = node.state.live
+            if len(live) > 1:
+                self._joined_at = min(self._joined_at, now)
             for node_id in live.lost - known_lost:
                 self._deadlines[node_id] = self._start_of_wait(node_id, now) + self._timeout
             self._suspected_at = {node_id: self._suspected_at.get(node_id, now) for node_id in live.suspects}
@@ -59,18 +67,33 @@ class Returns:
         has_left = record.capabilities is None
         return has_left or record.node_id not in self.expected
 
+    def silent_members(self, node: Node, group: str, now: float) -> list[str]:
+        """Return the members that are missing from a group only because their nodes have just gone silent."""
+        state = node.state
+        node_ids = [*(self.expected - state.live.disconnected), *self._silent_before_join(node, now)]
+        return sorted({one.member for one in records_of(state.replica, node_ids) if one.group == group})
+
+    def _silent_before_join(self, node: Node, now: float) -> list[NodeId]:
+        """Return the recent deaths that this node has not witnessed. Only silent nodes come with records."""
+        state, min_age = node.state, now - self._joined_at - AGE_PRECISION
+        if min_age >= self._timeout:
+            return []
+        unwitnessed = [
+            node_id
+            for node_id, register in state.replica.nodes.items()
+            if register.status is Status.DEAD
+            and min_age <= state.tombstones.age(register) < self._timeout
+            and node_id not in state.sightings.last_seen_at
+            and not node.has_closed_port(node_id)
+        ]
+        return without_replaced(state, unwitnessed)
+
     def _start_of_wait(self, node_id: NodeId, now: float) -> float:
         """A long suspicion, as among two nodes or of a busy process, is already part of the wait."""
         return min(now, self._suspected_at.get(node_id, now) + self._usual_suspicion)
 
     def _drop_settled(self, node: Node) -> None:
         """Stop waiting for the nodes that have returned, or whose name or address a new process has taken."""
-        if not self._deadlines:
-            return
-        live, registers = node.state.live, node.state.replica.nodes
-        names = {registers[node_id].name for node_id in live.ids}
-        addresses = {registers[node_id].address for node_id in live.ids}
-        for node_id in list(self._deadlines):
-            is_lost = node_id in live.lost
-            if not is_lost or registers[node_id].name in names or registers[node_id].address in addresses:
-                del self._deadlines[node_id]
+        lost = [node_id for node_id in self._deadlines if node_id in node.state.live.lost]
+        awaited = without_replaced(node.state, lost)
+        self._deadlines = {node_id: self._deadlines[node_id] for node_id in awaited}

@@ -9,6 +9,7 @@ import pytest
 
 import gossipgroups as gg
 from gossipgroups.protocol.messaging.asker import NO_COMMON_KEY
+from gossipgroups.protocol.messaging.silent import FELL_SILENT
 from tests.cli.test_commands import CONTROL, SECONDS, invoke, running
 from tests.support.local_socket import wait_for_local_socket
 from tests.support.waiting import address_of, free_port
@@ -63,6 +64,15 @@ def test_missing_key_is_not_blamed_on_the_release(members, monkeypatch):
 
     monkeypatch.setattr(gg.Coordinator, "ask", ask_cut_off_member)
     expected = "Error: 1 of 2 members failed: no key in common with 'b' (see `gossipgroups keys list`)\n"
+    assert ask("workers", "load").stderr == expected
+
+
+def test_silent_member_is_not_taken_for_a_typo(members, monkeypatch):
+    async def miss_member(*_, **__):
+        return gg.Replies({"a": 3, "b": 3}, {"c": "gone"}, {"c": FELL_SILENT.decode()})
+
+    monkeypatch.setattr(gg.Coordinator, "ask", miss_member)
+    expected = "Error: 1 of 3 members failed: 'c' had just fallen silent, and may still be running\n"
     assert ask("workers", "load").stderr == expected
 
 
