@@ -54,6 +54,7 @@ def main() -> None:
 
     \b
     python -m sims.nemesis run --histories 10 --jobs 2 --mixed
+    python -m sims.nemesis run --old-seeds
     python -m sims.nemesis run --graceful
     python -m sims.nemesis run --seed 7 --fault kill --fault pause --keep
     """
