@@ -33,6 +33,17 @@ class Break:
 
 BREAKS: tuple[Break, ...] = (
     Break(
+        step="Remove the argument `all_workers` from `make_app`",
+        samples=(
+            "tests/docs/test_servers.py::test_reading_a_group_raises_two_exceptions_until_work_has_run",
+            "tests/docs/test_testing_pytest.py::test_tests_pass_in_parallel_and_ignore_the_environment",
+            "tests/servers/test_balanced_service.py",
+            "tests/servers/test_called_workers.py",
+            "tests/servers/test_recipes.py::test_uvicorn",
+        ),
+        names=("make_app(all_workers)",),
+    ),
+    Break(
         step="An upgraded node refuses any address but loopback.",
         samples=(
             "tests/sdks/test_conversations.py::test_scale_ups_and_rolling_restarts_lose_no_task_and_no_session",
