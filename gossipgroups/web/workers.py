@@ -1,4 +1,4 @@
-"""Collects the statistics of all workers that share a listening socket, because a scrape reaches only one.
+"""Asks the workers that share a listening socket, because a scrape or a probe reaches only one of them.
 
 Each worker keeps series of its own. A sum would fall whenever a worker exits, which Prometheus takes for a
 restart. No statistics are stored between scrapes, so a worker's series end with it.
@@ -53,7 +53,7 @@ class Workers:
         A process that does not reply delays this by `REPLY_TIMEOUT`.
         """
         report, cluster = WorkersReport(), handle.settings.cluster
-        entrances = sorted({listener.identity for listener in find_entrances(address)})[:MAX_ENTRANCES]
+        entrances = _identify_entrances(address)
         rows: list[Fields] = []
         if entrances:
             # This process is read directly, which needs neither a socket nor a further thread.
@@ -111,3 +111,19 @@ class Workers:
                 "temporary directory"
             )
         return hidden
+
+
+def is_another_serving(cluster: str, address: LocalAddress | None) -> bool:
+    """Return whether a connection to `address` may also reach a worker whose `Server` is ready.
+
+    A process that does not reply delays this by `REPLY_TIMEOUT`.
+    """
+    if not (entrances := _identify_entrances(address)):
+        return False
+    command = {"show": "serving", "cluster": cluster, "listeners": entrances}
+    outcomes = query_each(list_sockets().keys() - list_own_sockets(), command)
+    return any(row["is_serving"] for rows in outcomes.values() if isinstance(rows, list) for row in rows)
+
+
+def _identify_entrances(address: LocalAddress | None) -> list[str]:
+    return sorted({listener.identity for listener in find_entrances(address)})[:MAX_ENTRANCES]
