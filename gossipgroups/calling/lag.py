@@ -14,7 +14,7 @@ import asyncio
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
-from contextvars import Context
+from contextvars import copy_context
 from heapq import nlargest
 from typing import NamedTuple
 
@@ -58,11 +58,11 @@ class LoopLag:
             return
         self._due = self.clock()
         if in_trio():
+            # By its context, a simulation pauses the task together with the caller.
             with suppress(RuntimeError):  # the run is ending
-                trio.lowlevel.spawn_system_task(self._sample_in_trio)
+                trio.lowlevel.spawn_system_task(self._sample_in_trio, context=copy_context())
         else:
-            # An empty context, or the variables of the first call would live as long as the last call.
-            asyncio.get_running_loop().call_soon(self._sample_in_asyncio, context=Context())
+            asyncio.get_running_loop().call_soon(self._sample_in_asyncio)
 
     def end_wait(self, wait: object) -> None:
         """Undo `begin_wait`. A finaliser may call this in any thread, and repeating it does nothing."""

@@ -17,6 +17,7 @@ from gossipgroups.calling import AsyncGroupTransport, Clients, GroupTransport, S
 from tests.calling.sealed import OLD
 from tests.calling.world import GROUP, client_of, config_of, reply, simulated
 from tests.support.waiting import LIMIT, wait_until
+from tests.tiers import defer
 
 OWNER = owner(["a", "b"], "key")
 OTHER = "b" if OWNER == "a" else "a"
@@ -87,7 +88,7 @@ class Stepwise(httpx2.AsyncBaseTransport):
 
 @pytest.mark.long
 @in_both
-@pytest.mark.parametrize("http", [httpx, httpx2])
+@pytest.mark.parametrize("http", defer([httpx, httpx2], to="extended", keep=[httpx2]))
 @simulated
 async def test_keys_of_a_busy_caller_reach_their_owners(world, backend, http):
     async def program(coordinator):
@@ -110,7 +111,7 @@ async def test_keys_of_a_busy_caller_reach_their_owners(world, backend, http):
 @pytest.mark.long
 @in_both
 @pytest.mark.parametrize("step", [0.02, 0.15, 0.3, 1, 3])
-@pytest.mark.parametrize("connect_timeout", [0.5, 5, None])
+@pytest.mark.parametrize("connect_timeout", defer([0.5, 5, None], to="extended", keep=[0.5]))
 @simulated
 async def test_no_length_of_turns_moves_a_key(world, backend, step, connect_timeout):
     async def program(coordinator):
@@ -127,7 +128,7 @@ async def test_no_length_of_turns_moves_a_key(world, backend, step, connect_time
 @pytest.mark.long
 @in_both
 @pytest.mark.parametrize(("step", "seconds"), [(0, 2.01), (0.02, 2.5), (0.1, 6), (0.5, 20), (2, 180)])
-@pytest.mark.parametrize("connect_timeout", [5, 30])
+@pytest.mark.parametrize("connect_timeout", defer([5, 30], to="extended", keep=[5]))
 @simulated
 async def test_unreachable_owner_is_replaced_however_busy_the_caller_is(
     world, backend, step, seconds, connect_timeout
@@ -145,6 +146,7 @@ async def test_unreachable_owner_is_replaced_however_busy_the_caller_is(
     await world.call(program, backend)
 
 
+@pytest.mark.long
 @in_both
 @pytest.mark.parametrize(("blocked", "served_by"), [(1.9, OWNER), (20, OWNER), (0.3, OTHER)])
 @simulated
@@ -210,6 +212,7 @@ async def test_read_timeout_counts_only_if_the_member_had_its_time(world, backen
     await world.call(program, backend)
 
 
+@pytest.mark.long
 @in_both
 @pytest.mark.parametrize(("blocked", "avoided"), [(0, 1), (5, 0)])
 @simulated
@@ -284,6 +287,7 @@ async def test_idle_connection_that_closes_before_a_late_caller_uses_it_moves_no
     await world.call(program, backend)
 
 
+@pytest.mark.long
 @in_both
 @pytest.mark.parametrize("error", [None, httpx2.ReadTimeout(""), httpx2.PoolTimeout("")])
 @simulated
@@ -388,3 +392,17 @@ def test_one_transport_keeps_its_keys_in_each_real_event_loop_in_turn(is_sealed,
             server.should_exit = True
         serving.result()
         assert blamed(coordinator) == set()
+
+
+@in_both
+@simulated
+async def test_pause_of_a_simulated_caller_is_its_own_delay(world, backend):
+    async def program(coordinator):
+        await join_both(coordinator)
+        async with client_of(httpx2, coordinator, 3, transport=Stepwise("read"), **KEYED) as client:
+            with pytest.raises(httpx2.ReadTimeout, match=NAMED):
+                await client.post("/")
+
+    world.later(1, world.network.pause, "client", busy=True)
+    world.later(6, world.network.resume, "client")
+    await world.call(program, backend)
