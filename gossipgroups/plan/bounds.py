@@ -6,6 +6,7 @@ from math import log, log10
 
 from gossipgroups.config import Config
 from gossipgroups.protocol.convergence.polls import MAX_RETRY_FACTOR
+from gossipgroups.protocol.grace import rounded_silent_timeout
 
 
 def rest_seconds(config: Config, nodes: int) -> float:
@@ -14,7 +15,8 @@ def rest_seconds(config: Config, nodes: int) -> float:
     # Finish the current probe, reach the last crashed node, time out on it, and verify its death.
     detected = 4 * longest_probe
     shortest_suspicion = config.suspicion_multiplier * max(1.0, log10(nodes)) * config.probe_period
-    suspected = config.suspicion_max_factor * shortest_suspicion
+    longest_suspicion = config.suspicion_max_factor * shortest_suspicion
+    suspected = max(longest_suspicion, rounded_silent_timeout(config.silent_timeout) + config.probe_period)
     # Each dead node is pinged once per interval on average, so one is missed with probability e^-12.
     found_again = config.reach_interval * (log(nodes) + 12) + config.seed_interval
     return detected + suspected + found_again + MAX_RETRY_FACTOR * config.settle_retry

@@ -13,8 +13,8 @@ RETURNS = 3
 """Returns from death, each within `MAX_GAP` seconds of the one before, from which a node is flapping."""
 MAX_GAP = 120.0
 ADVICE = (
-    "Its link is probably congested or lossy, or its process pauses. Use preset=wan, or raise "
-    "silent_timeout and suspicion_multiplier, on every node"
+    "Its link is probably congested or lossy, or its process pauses. Raise its silent_timeout, or use "
+    "preset=wan on every node"
 )
 
 

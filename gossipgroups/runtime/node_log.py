@@ -63,8 +63,8 @@ class StallLog:
         if stats.deaths > self._deaths and now < self._paused_at + self._config.silent_timeout:
             logger.warning(
                 "coordinator %(coordinator)r was declared dead after a pause shorter than its silent_timeout "
-                "of %(seconds)g s. The shortest timeouts in the cluster apply, so unless the network failed "
-                "too, raise silent_timeout and suspicion_multiplier on every node",
+                "of %(seconds)g s. Unless the network failed too, a peer runs release 0.11.0 with a "
+                "shorter timeout; upgrade it",
                 coordinator=self._name,
                 seconds=self._config.silent_timeout,
             )

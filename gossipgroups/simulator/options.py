@@ -76,8 +76,7 @@ class ScenarioCommand(click.Command):
                 metavar="FIELD=VALUE",
                 multiple=True,
                 help="Override a Config field, such as probe_period=500ms (detection speed against traffic) "
-                "or silent_timeout=5s (tolerated pauses). suspicion_multiplier * probe_period * "
-                "max(1, log10(nodes)) also bounds the tolerated pause, so raise both.",
+                "or silent_timeout=5s (tolerated pauses).",
             ),
             *(
                 click.Option([flag], metavar=metavar, help=text, multiple=True)

@@ -133,7 +133,7 @@ async def test_call_to_a_lost_machine_ends_after_the_wait(world, call):
 
 @pytest.fixture
 def wan(monkeypatch):
-    """Applies before the seed starts, because the shortest timeouts in a cluster decide."""
+    """Applies before the seed starts, so that all nodes share the preset."""
     monkeypatch.setattr(world_module, "URL", f"{world_module.URL}&preset=wan")
 
 

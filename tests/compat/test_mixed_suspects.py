@@ -87,3 +87,19 @@ def test_process_that_becomes_busy_just_after_a_queue_stays(old):
 def test_lost_machine_is_found_promptly():
     times = sorted(mixed(seed, {0, 1, 2}).lose_machine() for seed in SEEDS)
     assert times[1] < 3
+
+
+def start_patient_member(simulation, nodes):
+    """Only the last node has a raised `silent_timeout`. The seed and one more node run the last release."""
+    config = simulation.config.but(silent_timeout=10)
+    others = start_mixed(simulation, nodes - 1, {0, 1})
+    return [*others, simulation.start(address_of(nodes - 1), seeds=[address_of(0)], config=config)]
+
+
+def test_old_nodes_accept_a_node_that_advertises_its_silent_timeout():
+    cluster = Cluster(5, 0, start=start_patient_member)
+    for other in cluster.others:
+        assert len(other.node.state.live) == 5
+        assert other.node.state.replica.digest == cluster.member.node.state.replica.digest
+        assert not other.node.stats.refused
+    assert cluster.lose_machine() < LOSS_LIMIT  # an old node applies its own timeout, and the others follow

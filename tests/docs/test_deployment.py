@@ -28,24 +28,19 @@ def client_url(text):
     return parse_url(re.search(r"gossip://[^`\s]+", text)[0])
 
 
-@pytest.mark.parametrize(
-    ("without", "outage", "evicts"),
-    [
-        (("silent_timeout", "suspicion_multiplier"), 2.5, True),
-        (("suspicion_multiplier",), 10, True),
-        ((), 10, False),
-    ],
-)
-def test_url_for_long_pauses_survives_an_outage_that_evicts_by_default(without, outage, evicts):
-    url = sample("configuration.md", "suspicion_multiplier=10").code.strip()
-    url = url.replace("?", "?bind=0.0.0.0:7946&")
-    for option in without:
-        url = re.sub(rf"&{option}=\w+", "", url)
+@pytest.mark.parametrize(("is_raised", "outage", "evicts"), [(False, 2.5, True), (True, 10, False)])
+def test_url_for_long_pauses_survives_an_outage_that_evicts_by_default(is_raised, outage, evicts):
+    raised = sample("configuration.md", "?silent_timeout=10").code.strip().replace("?", "?bind=0.0.0.0:7946&")
+    default = raised.removesuffix("&silent_timeout=10")
     hosts, reasons = ("seed-1", "seed-2", "a", "b", "c"), set()
 
+    def note_leave(event):
+        if event.member_id == "a":
+            reasons.add(event.reason)
+
     async def program(host):
-        async with get_coordinator(url, host) as coordinator:
-            coordinator.watch_leave_group("workers", lambda event: reasons.add(event.reason))
+        async with get_coordinator(raised if is_raised and host == "a" else default, host) as coordinator:
+            coordinator.watch_leave_group("workers", note_leave)
             await coordinator.join_group("workers", create=True)
             await coordinator.wait_stopped()
 

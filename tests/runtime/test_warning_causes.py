@@ -5,7 +5,6 @@ import threading
 from types import SimpleNamespace
 
 import pytest
-import trio
 
 import gossipgroups as gg
 from gossipgroups.runtime.ask.routing import Envelope, Origin, Owner, OwnerCall, Router
@@ -108,28 +107,6 @@ async def test_holder_on_another_host_is_not_taken_for_this_process(autojump_clo
             await first.join_group("g", create=True)
             with pytest.raises(gg.MemberAlreadyJoined, match="on a live node"):
                 await second.join_group("g")
-
-
-@pytest.mark.long
-@pytest.mark.parametrize(("pauses", "is_early"), [([10], True), ([25], False), ([25, 3], False), ([], False)])
-async def test_only_a_death_within_its_own_timeout_names_the_settings(
-    autojump_clock, caplog, pauses, is_early
-):
-    with SimulatedNetwork(1, hosts=["a", "b", "c"]) as network:
-        opening = open_on("c", "c", silent_timeout=20, suspicion_multiplier=20)
-        async with open_on("a", "a"), open_on("b", "b"), opening as tolerant:
-            await trio.sleep(3)
-            network.partition({"c"})  # so that it learns of its death only after the last pause
-            for seconds in pauses:
-                network.pause("c")
-                await trio.sleep(seconds)
-                network.resume("c")
-                await trio.sleep(0.01)
-            await trio.sleep(0 if pauses else 10)
-            network.heal()
-            await trio.sleep(10)
-            assert tolerant._handle.stats.deaths
-    assert caplog.text.count("shorter than its silent_timeout of 20 s") == is_early
 
 
 @pytest.mark.parametrize(("retry_at", "outcome"), [(0.6, "busy"), (0.99, "no owner")])

@@ -137,7 +137,7 @@ def diagnose_state(snapshot: Snapshot, settings: ProbeSettings) -> Iterator[Find
         )
     if outdated := snapshot.outdated_nodes():
         yield error(Cause.VERSION, describe_outdated(outdated, OLDEST_RELEASE))
-    old = tuple(sorted(node.name for node in live if OLDEST_PROTOCOL <= node.protocols < PROTOCOL))
+    old = tuple(sorted(node.name for node in live if OLDEST_PROTOCOL <= node.version < PROTOCOL))
     if old:
         yield note(
             Cause.VERSION,

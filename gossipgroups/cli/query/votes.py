@@ -63,7 +63,7 @@ def peers_of(observation: Observation, node_ids: Iterable[NodeId]) -> list[Peer]
     return [
         seed if node_id == seed.node_id else registers[node_id].peer
         for node_id in sorted(node_ids)
-        if node_id in registers and registers[node_id].protocols >= QUORUM_PROTOCOL  # until 0.11.0
+        if node_id in registers and registers[node_id].version >= QUORUM_PROTOCOL  # until 0.11.0
     ]
 
 

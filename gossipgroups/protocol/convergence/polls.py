@@ -14,7 +14,7 @@ random missing node. A parent is also probed from the second retry, and a missin
 because suspects need not acknowledge.
 
 The pause after the loss of a node applies from `tracker.MIN_NODES_TO_SKIP_POLLS` nodes. For up to
-`Config.silent_timeout`, they send no `AckRequest` and probe no parent. Machines that are lost together
+`capped_silent_timeout`, they send no `AckRequest` and probe no parent. Machines that are lost together
 therefore tend to be reported together.
 """
 

@@ -89,7 +89,7 @@ class Inquiries:
     ) -> None:
         """Send the questions that are due. `peers` are the other live nodes that are not suspected."""
         nodes = self._state.replica.nodes
-        peers = [one for one in peers if nodes[one].protocols >= QUORUM_PROTOCOL]  # until 0.11.0
+        peers = [one for one in peers if nodes[one].version >= QUORUM_PROTOCOL]  # until 0.11.0
         workers = [node_id for node_id in peers if node_id in self._workers.ids]
         wanted = sorted(set(peers).intersection(seeds))[:MAX_SEEDS]
         if self.is_new(now):

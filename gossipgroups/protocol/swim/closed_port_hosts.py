@@ -7,7 +7,7 @@ If `BURST` ports on a host were reported within `REPORT_LIFETIME`, directly or i
 
 - probes all live nodes on that host after each report;
 - accuses them as silent as soon as the direct ping times out;
-- accuses them as refused once they have been suspects for `Config.silent_timeout` minus
+- accuses them as refused once they have been suspects for their silence timeout minus
   `Config.refused_timeout`.
 """
 

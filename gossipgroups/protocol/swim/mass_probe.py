@@ -28,7 +28,7 @@ target again, with one responder as the relay. Other peers do not count, however
 
 Heavy loss must not cause mass probes, so rules 2 and 3 wait until one probe period after the first suspicion,
 and until `QUIET_PERIODS` after any refutation. After that wait, a mass probe also ignores awareness. Mass
-probes under these two rules are at least half of `Config.silent_timeout` apart.
+probes under these two rules are at least half of `capped_silent_timeout` apart.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.ids import NodeId, Random
 from gossipgroups.protocol.swim.live import LiveSet
 from gossipgroups.protocol.swim.probe import Probe, Purpose
-from gossipgroups.protocol.swim.suspicion import Suspicion
+from gossipgroups.protocol.swim.suspicion import Suspicion, capped_silent_timeout
 from gossipgroups.protocol.wire.codec import pack_section
 from gossipgroups.protocol.wire.messages import Accusation, Accusations
 from gossipgroups.protocol.wire.outbox import Outbox
@@ -134,7 +134,7 @@ class MassProbe:
         if now < self.deadline and not (self._is_urgent and self.is_enabled):
             return []
         self._is_wanted = self._is_urgent = False
-        self._repeat_at = now + max(self._config.silent_timeout / 2, probe_time)
+        self._repeat_at = now + max(capped_silent_timeout(self._config) / 2, probe_time)
         self._is_repeating |= self._are_most_silent() and self.is_quiet(now)
         accused = {peer: one for peer, one in self._suspicions.items() if self._me in one.accusers}
         candidates = [peer for peer in self._live.ids if peer != self._me and peer not in accused]

@@ -1,8 +1,8 @@
 """Failure detector features that can be disabled for ablation experiments.
 
 Disabling all of them gives SWIM with suspicion (Das, Gupta & Motivala 2002, section 4), provided that the
-config also disables the rest of Lifeguard: `awareness_limit=0`, `confirmations=0` and an unlimited
-`stall_tolerance`.
+config also disables the rest of Lifeguard: `awareness_limit=0`, `confirmations=0`, and an unlimited
+`stall_tolerance` and `silent_timeout`.
 """
 
 from __future__ import annotations
@@ -24,3 +24,5 @@ class Part(Enum):
     """Piggyback the accusation on pings to a suspect (Lifeguard's buddy system, section IV.C)."""
     EXTRA_PROBES = auto()
     """Probe a node that delays convergence or whose suspicion is ending, and send mass probes."""
+    MINIMUM_SUSPICION = auto()
+    """Let `Config.silent_timeout` lengthen Lifeguard's suspicion timeout, and not only shorten it."""

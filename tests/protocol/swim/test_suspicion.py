@@ -23,7 +23,7 @@ LONGEST = SHORTEST * CONFIG.suspicion_max_factor
 
 
 def _suspicion(*accused: tuple[int, int], config: Config = NO_SILENT_TIMEOUT) -> Suspicion:
-    suspicion = Suspicion(0, config, START)
+    suspicion = Suspicion(0, config, START, has_minimum=config is not NO_SILENT_TIMEOUT)
     for accuser, evidence in accused:
         suspicion.confirm(an_id(accuser), evidence, START)
     return suspicion
