@@ -89,6 +89,9 @@ CROSSED_BY = {
             "exits.MAX_WATCHES exits.MAX_REMEMBERED"
         ),
     },
+    "protocol/quorum/test_partitions.py": {
+        "test_patient_suspect_that_joins_an_absent_worker_runs_nothing_twice": "electorate.MAX_DOUBT_PERIODS",
+    },
     "protocol/quorum/test_new_processes.py": {
         "test_seed_forgets_a_fleet_that_was_switched_off": "witness.SEED_MEMORY",
     },

@@ -21,6 +21,9 @@ from gossipgroups.protocol.status import Status
 
 RETIRE_PERIODS = 60
 """Probe periods with a majority after which an absent node loses its vote."""
+MAX_DOUBT_PERIODS = 4
+"""Probe periods for which suspects may cost this side its majority, before the absent nodes count as no
+longer outvoted. By default, a suspect has refuted or is dead by then."""
 
 
 class Electorate:
@@ -40,6 +43,9 @@ class Electorate:
         self._doubt_timeout = inf if config.doubt_timeout is None else config.doubt_timeout
         self._knows_claims_from = -inf
         """Before this time, its copies of the peers' claims may date from a time without a majority."""
+        self._max_doubt = MAX_DOUBT_PERIODS * config.probe_period
+        self._doubt_ends_at = inf
+        """When the present lack of a majority has lasted for `MAX_DOUBT_PERIODS`."""
 
     def describe(self, node_id: NodeId, lost_at: float, expires_at: float) -> AbsentNode:
         """Return what must be remembered of a node in the replica, if it is absent."""
@@ -114,16 +120,23 @@ class Electorate:
         """Start or reset the time for which the absent nodes have been outvoted.
 
         The lease matters, because a node that is cut off from a large cluster suspects its peers only slowly.
-        A mere suspicion resets nothing: if a peer had met an absent node meanwhile, it would report it alive.
+        A brief suspicion resets nothing: if the peer had met an absent node meanwhile, it would report it
+        alive. A lasting one does, because a suspect with a long `Config.silent_timeout` could renew that
+        node's lease until its claims have ended.
         """
+        self._doubt_ends_at = inf if tally.has_majority else min(self._doubt_ends_at, now + self._max_doubt)
         if has_lease and tally.has_majority:
             self._knows_claims_from = min(self._knows_claims_from, now + self._lease_time)
             for node in self.absent.values():
                 node.outvoted_at = min(node.outvoted_at, now)
-        elif not has_lease or 2 * len(self.hosts_of(self.present())) <= tally.voters:
+        elif not has_lease or now >= self._doubt_ends_at or self._lacks_live_majority(tally):
             self._knows_claims_from = inf
             for node in self.absent.values():
                 node.outvoted_at, node.claims = inf, None
+
+    def _lacks_live_majority(self, tally: Tally) -> bool:
+        """Return whether this side would lack a majority even if all suspects refuted."""
+        return 2 * len(self.hosts_of(self.present())) <= tally.voters
 
     def retire(self, tally: Tally, now: float) -> bool:
         """Drop the absent nodes whose votes have ended, and return whether there were any."""
@@ -150,10 +163,11 @@ class Electorate:
         return {node.node_id: node.claims if node.node_id in holders else {} for node in workers}
 
     def next_change(self, tally: Tally, now: float) -> float:
-        """Return when the next claims or votes end."""
+        """Return when the next claims or votes end, or are restored."""
         claims_end = (node.outvoted_at + self.hold_time for node in self.holders(now).values())
         votes_end = (self._vote_ends_at(node, tally) for node in self.absent.values())
-        return min((*claims_end, *votes_end), default=inf)
+        doubt_ends_at = self._doubt_ends_at if now < self._doubt_ends_at else inf
+        return min((*claims_end, *votes_end, doubt_ends_at))
 
     def _vote_ends_at(self, node: AbsentNode, tally: Tally) -> float:
         ends_at = node.expires_at

@@ -102,6 +102,41 @@ def test_partition_that_regroups_within_a_minute_runs_nothing_twice(seed):
     assert (figures.twice, figures.is_stuck) == (0, False)
 
 
+@long
+@pytest.mark.parametrize("seconds_alone", [4, 9])
+def test_patient_suspect_that_joins_an_absent_worker_runs_nothing_twice(seconds_alone):
+    """The tie renews the worker's lease, while the other side still counts the suspect as live."""
+
+    async def scene(fleet):
+        fleet.config = CONFIG.but(silent_timeout=60)
+        fleet.start("patient", "new0")
+        await trio.sleep(8)
+        await fleet.cut_off(["w2"], seconds_alone)
+        await fleet.cut_off(["w2", "new0"], HOLD + DETECTION)
+        await trio.sleep(DETECTION)
+        return fleet.figures()
+
+    figures = play(scene, named("w", 3))
+    assert (figures.twice, figures.is_stuck) == (0, False)
+
+
+@long
+@pytest.mark.parametrize("seconds", [20, 60], ids=["as a suspect", "after its death"])
+def test_patient_worker_that_returns_leaves_no_job_idle(seconds):
+    async def scene(fleet):
+        fleet.config = CONFIG.but(silent_timeout=30)
+        fleet.start("new0")
+        await trio.sleep(8)
+        assert "new0" in fleet.running().values()
+        await fleet.cut_off(["new0"], seconds)
+        await trio.sleep(DETECTION)
+        return fleet.figures()
+
+    figures = play(scene, named("w", 2))
+    assert (figures.twice, figures.is_stuck) == (0, False)
+    assert figures.idle < 30 + HOLD
+
+
 def test_busy_peers_still_vote():
     async def scene(fleet):
         before = fleet.running()
