@@ -241,3 +241,27 @@ async def test_node_that_keeps_flapping_is_named(autojump_clock, caplog):
         assert "silent_timeout" in finding.text
         await trio.sleep(MAX_GAP + 20)
         assert not handle.flapping
+
+
+async def create_groups(seed, interval):
+    for number in count():
+        await seed.join_group(f"room-{number}", create=True, wait=False)
+        await trio.sleep(interval)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("mtu", "interval"), [(1000, 0.5), (1000, 60), (1200, 0.2), (1260, 0.2)])
+async def test_start_at_a_small_mtu_is_whole_or_names_the_cause(mtu, interval, autojump_clock):
+    async def start():
+        try:
+            async with gg.open_coordinator("edge", bind="0.0.0.0:0", seeds=["a"], join_timeout=2) as edge:
+                assert len(edge.get_members("g")) == 30
+        except gg.SeedsUnreachable as error:
+            return str(error)
+
+    async with data_centre(30, 100) as (hosts, seeds), trio.open_nursery() as nursery:
+        nursery.start_soon(create_groups, seeds[0], interval)
+        hosts.network.ingress["edge"] = Line(latency=Constant(0.01), mtu=mtu)
+        failure = await hosts.network.run("edge", start)
+        assert not failure or (mtu < 1260 and "raise the path MTU" in failure)
+        nursery.cancel_scope.cancel()

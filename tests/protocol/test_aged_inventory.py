@@ -92,6 +92,7 @@ CROSSED_BY = {
     "protocol/quorum/test_partitions.py": {
         "test_patient_suspect_that_joins_an_absent_worker_runs_nothing_twice": "electorate.MAX_DOUBT_PERIODS",
     },
+    "protocol/test_path_check.py": {"test_peers_are_forgotten_beyond_the_limit": "path_check.MAX_PEERS"},
     "protocol/quorum/test_new_processes.py": {
         "test_seed_forgets_a_fleet_that_was_switched_off": "witness.SEED_MEMORY",
     },

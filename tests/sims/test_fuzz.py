@@ -66,6 +66,7 @@ def test_corpus_covers_all_peer_section_types() -> None:
         section
         for section in SECTIONS
         if section.__name__ in ("NotMe", "AskAddress", "YourAddress", "AskGone", "Gone")
+        or section.__name__ in ("AskPadding", "Padding")  # only a long download under churn sends these
     }
     assert Path(__file__).parents[1] / "corpus" / "payloads.txt" == CORPUS_PATH
 

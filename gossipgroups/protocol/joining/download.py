@@ -107,6 +107,23 @@ class Download:
         source = self._catch_up.backlog_at
         return source is not None and source in self._live and not self._catch_up.has_state
 
+    @property
+    def loses_large_datagrams(self) -> bool:
+        """Whether the peers' small datagrams arrive, but those of full size do not."""
+        return self._catch_up.path.loses_large_datagrams
+
+    def hurry(self) -> None:
+        """Check the path from now on, because the download is about to be given up."""
+        self._catch_up.is_failing = True
+
+    def asks_for_padding(self, peer: NodeId) -> bool:
+        """Return whether the greeting that is being sent to a peer must include `AskPadding`."""
+        return self._catch_up.asks_for_padding(peer)
+
+    def on_padding(self, sender: NodeId) -> None:
+        """Record a full-size datagram."""
+        self._catch_up.path.on_padding(sender)
+
     def on_digest_match(self, sender: NodeId) -> None:
         """Record an ack with the local digest. Repairs may have finished a download whose rounds stopped."""
         if sender == self._catch_up.backlog_at:
