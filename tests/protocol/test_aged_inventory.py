@@ -16,6 +16,9 @@ LIBRARY = Path(gossipgroups.__file__).parent
 TESTS = Path(__file__).parents[1]
 
 CROSSED_BY = {
+    "api/test_silent_members.py": {
+        "test_records_for_a_newcomer_are_limited_in_number_and_age": "silent.MAX_AGE silent.MAX_RECORDS",
+    },
     "protocol/test_aged_tables.py": {
         "test_dead_nodes": "tombstones.MAX_DEAD_NODES tombstones.MAX_EVICTIONS_PER_TURN",
         "test_heap_of_tombstones": "tombstones.HEAP_SLACK",
