@@ -148,7 +148,7 @@ FORMATS: dict[str, Callable[[Any], str]] = {
     **dict.fromkeys(("hashes", "digests", "cookie"), _hex_words),
     **dict.fromkeys(("name", "group", "member", "topic"), _text),
     "bits": lambda value: bin(int.from_bytes(value, "big")),
-    **dict.fromkeys(("after", "vouches_for"), lambda value: value.hex() or "empty"),
+    **dict.fromkeys(("after", "vouches_for", "filler"), lambda value: value.hex() or "empty"),
     "scope": _scope,
     "address": _address,
     "status": lambda value: Status(value).name.lower(),
@@ -281,6 +281,7 @@ def _all_samples() -> dict[str, tuple[list[Any], list[Any]]]:
         "status": ([0, 6], [-1, 7]),
         "name": ([b"", bytes(255)], [bytes(256), 0]),
         "value": ([b"", bytes(1024)], [bytes(1025), 0]),
+        "filler": ([b"", bytes(limits["filler"][0])], [bytes(limits["filler"][0] + 1), 0]),
         "flag": ([0, 1], [2, True]),
         "id": ([bytes(8)], [b"", bytes(7), bytes(9), 1]),
         "cookie": ([bytes(8)], [b"", bytes(7), bytes(9), 1]),
@@ -422,7 +423,7 @@ def test_probe_purpose_table_matches_code() -> None:
 
 
 def test_version_table_has_the_supported_versions() -> None:
-    releases = {int(version): release for version, release in _table("`protocols`", "release")}
+    releases = {int(version): release for version, release in _table("version", "release")}
     assert list(releases) == [OLDEST_PROTOCOL, PROTOCOL]
     assert releases[OLDEST_PROTOCOL] == OLDEST_RELEASE
 
