@@ -88,7 +88,7 @@ async def advertised_with(
     has_joined = False
     try:
         # The member exists before its join has converged, so that the program can already update it.
-        with _taking_updates(update, coordinator, _key_of(coordinator, group, member_id)):
+        with _taking_updates(update, coordinator, key_of(coordinator, group, member_id)):
             async with membership:
                 has_joined = True
                 yield
@@ -120,7 +120,7 @@ def send_update(
     coordinator: Coordinator | BlockingCoordinator, group: Name, capabilities: object, member_id: Name | None
 ) -> Operation:
     """Publish exactly these capabilities."""
-    update = Update(*_key_of(coordinator, group, member_id), encode_capabilities(capabilities))
+    update = Update(*key_of(coordinator, group, member_id), encode_capabilities(capabilities))
     return latest_handle_of(coordinator).send(Operation(update))
 
 
@@ -137,9 +137,10 @@ def _taking_updates(
             del updaters[key]
 
 
-def _key_of(
+def key_of(
     coordinator: Coordinator | BlockingCoordinator, group: Name, member_id: Name | None
 ) -> tuple[str, str]:
+    """Return the group and the id of a server's member, as the protocol names them."""
     member = coordinator.member_id if member_id is None else check_name("member id", member_id)
     return check_group(group), member
 
@@ -148,7 +149,7 @@ def _leave_if_rejoined(
     coordinator: Coordinator | BlockingCoordinator, group: Name, member_id: Name | None
 ) -> None:
     """A block may pause with `leave_group` and `join_group`, and that second join must end with it too."""
-    leave = Leave(*_key_of(coordinator, group, member_id), own=True)
+    leave = Leave(*key_of(coordinator, group, member_id), own=True)
     with suppress(GossipError):  # the coordinator may have stopped
         latest_handle_of(coordinator).send(Operation(leave))
 

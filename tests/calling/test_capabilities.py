@@ -1,4 +1,4 @@
-"""`update_capabilities` on the member of a server, which must keep its port. In virtual time."""
+"""The member of a server keeps its port through `update_capabilities` and restarts. In virtual time."""
 
 import asyncio
 from contextlib import asynccontextmanager
@@ -8,6 +8,7 @@ import httpx2
 import pytest
 
 from gossipgroups import InvalidValue, LimitExceeded, MemberAlreadyJoined, get_coordinator
+from gossipgroups.api.base import latest_handle_of
 from gossipgroups.calling import Server, advertised
 from gossipgroups.calling.choice import DRAINING, PORT, SEALED_PORT
 from gossipgroups.protocol.registers import MAX_CAPABILITIES
@@ -148,3 +149,37 @@ async def test_advertised_member_keeps_its_latest_port_until_its_block_ends(worl
         assert await published(coordinator) == "idle"
 
     await world.call(program, backend)
+
+
+@pytest.mark.long
+@simulated
+async def test_server_joins_again_after_each_restart_of_its_coordinator(world):
+    async def program(coordinator):
+        async with running(server_of(coordinator)) as server:
+            for load in (1, 2):
+                await coordinator.__aexit__(None, None, None)
+                await server.update(load=load)
+                await coordinator.__aenter__()
+                await asyncio.sleep(1)
+                assert await published(coordinator) == {"skill": "ocr", "load": load, SEALED_PORT: 80}
+            server.should_exit = True
+            assert "is stopping" in latest_handle_of(coordinator).find_unreadiness()
+        assert not await coordinator.get_members(GROUP)
+
+    await world.call(program)
+
+
+@simulated
+async def test_server_whose_id_is_taken_during_a_restart_shuts_down(world):
+    async def program(coordinator):
+        serving = asyncio.create_task(server_of(coordinator, "billing").serve())
+        await asyncio.sleep(1)
+        await coordinator.__aexit__(None, None, None)
+        world.serve("a", member_id="billing")
+        await asyncio.sleep(1)
+        await coordinator.__aenter__()
+        with pytest.raises(MemberAlreadyJoined):
+            await serving
+        assert await coordinator.get_members(GROUP) == {"billing"}
+
+    await world.call(program)
