@@ -1,4 +1,4 @@
-"""What a `Server`'s stop finishes and what it cuts off, if the program sets nothing. In virtual time."""
+"""What a `Server`'s stop finishes and what it cuts off, if the program sets nothing."""
 
 import asyncio
 
@@ -11,8 +11,9 @@ from starlette.background import BackgroundTask
 from starlette.requests import Request
 from starlette.responses import Response, StreamingResponse
 
-from gossipgroups.calling import server_stop
+from gossipgroups.calling import advertising, server_stop
 from gossipgroups.calling.choice import port_of
+from tests.calling.sealed import Cluster, in_asyncio, until
 from tests.calling.world import GROUP, client_of, simulated, trusting
 
 pytestmark = pytest.mark.long
@@ -127,6 +128,40 @@ async def test_streamed_reply_is_finished_unless_its_client_has_stopped_reading(
 
     world.serve("a", flood, config={"ssl_certfile": certificate} if has_tls else {})
     await world.call(program)
+
+
+@pytest.mark.parametrize("loop", ["asyncio", "uvloop"])
+@in_asyncio
+async def test_sealed_server_on_real_sockets_finishes_only_the_reply_that_is_read(monkeypatch, loop):
+    async def app(scope, receive, send):
+        async def parts():
+            yield "first"
+            while scope["path"] == "/unread":
+                yield bytes(100_000)
+                await asyncio.sleep(0)
+            await (may_end if scope["method"] == "POST" else asyncio.Event()).wait()
+            yield "last"
+
+        await StreamingResponse(parts(), media_type=EVENTS)(scope, receive, send)
+
+    async def begin(method, path="/"):
+        return await cluster.enter_async_context(client.stream(method, path))
+
+    monkeypatch.setattr(advertising, "DRAIN_SHARE", 0)
+    monkeypatch.setattr(server_stop, "MIN_STALL", 0)
+    may_end = asyncio.Event()
+    async with Cluster() as cluster:
+        cluster.app, coordinator = app, await cluster.join("a")
+        server, client = cluster.create_server(coordinator), await cluster.client_of(coordinator)
+        serving = asyncio.create_task(server.serve())
+        subscription, reply, _ = await begin("GET"), await begin("POST"), await begin("POST", "/unread")
+        server.should_exit = True
+        with pytest.raises(httpx2.TransportError):
+            await subscription.aread()
+        await until(lambda: len(server.server_state.connections) == 1)
+        may_end.set()
+        assert await reply.aread() == b"firstlast"
+        await serving
 
 
 @pytest.mark.parametrize("status", [200, 204])
