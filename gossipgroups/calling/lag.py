@@ -11,6 +11,7 @@ turns add nothing, so a member that stays silent for long enough is blamed howev
 from __future__ import annotations
 
 import asyncio
+import time
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
@@ -32,6 +33,8 @@ TURNS_OF_READ = 4
 """Enough for a single read or write, and for the delivery of its timeout."""
 MIN_DELAY = 0.05
 """Seconds. A shorter delay explains no failure, because any loop has such delays."""
+GIL_PROBES, GIL_PROBE_TIME = 3, 0.001
+"""A thread gives up the GIL this often, for this many seconds, to learn whether others hold it for long."""
 RECENT = 1.0
 """Seconds for which a stall counts however many turns follow it, because the network needs time too."""
 
@@ -103,6 +106,12 @@ class LoopLag:
 def lag_of_running_loop(known: LoopLag | None) -> LoopLag:
     """Return `known` if it samples the running loop. A client may outlive the loop of its first call."""
     return known if known is not None and known.clock == current_clock() else LoopLag()
+
+
+def probe_gil() -> None:
+    """Wait for the GIL a few times. A thread's timeout can be punctual by luck, but hardly after this."""
+    for _ in range(GIL_PROBES):
+        time.sleep(GIL_PROBE_TIME)
 
 
 def is_mostly_delay(waited: float, delay: float, limit: float | None = None) -> bool:

@@ -13,7 +13,7 @@ import pytest
 import trio
 
 from gossipgroups import KeyFile, KeyRing, get_coordinator, owner
-from gossipgroups.calling import AsyncGroupTransport, Clients, GroupTransport, Server, exchange
+from gossipgroups.calling import AsyncGroupTransport, Clients, GroupTransport, Server, exchange, lag
 from tests.calling.sealed import OLD
 from tests.calling.world import GROUP, client_of, config_of, reply, simulated
 from tests.support.waiting import LIMIT, wait_until
@@ -336,7 +336,7 @@ async def test_busy_clients_give_up_only_on_a_connection_that_hangs(world, backe
     await world.call(program, backend)
 
 
-@pytest.mark.parametrize(("lateness", "served_by"), [(0.5, OWNER), (0.02, OTHER)])
+@pytest.mark.parametrize(("lateness", "served_by"), [(0.2, OWNER), (0.005, OTHER)])
 def test_handshake_that_times_out_while_a_thread_waits_for_the_gil_moves_no_key(
     lateness, served_by, monkeypatch
 ):
@@ -344,11 +344,16 @@ def test_handshake_that_times_out_while_a_thread_waits_for_the_gil_moves_no_key(
         name, limit = request.extensions["member_id"], request.extensions["timeout"]["connect"]
         request.extensions["trace"]("connection.start_tls.started", {})
         if name == OWNER and limit < 3:
-            clock.now += limit + lateness
+            clock.now += limit  # the timeout itself is punctual
+            request.extensions["trace"]("connection.start_tls.failed", {})
             raise httpx2.ConnectTimeout("")
         return httpx2.Response(200, text=name)
 
-    clock = SimpleNamespace(now=0.0, monotonic=lambda: clock.now)
+    def sleep_and_wait_for_gil(seconds):
+        clock.now += seconds + lateness
+
+    clock = SimpleNamespace(now=0.0, monotonic=lambda: clock.now, sleep=sleep_and_wait_for_gil)
+    monkeypatch.setattr(lag, "time", clock)
     monkeypatch.setattr(exchange, "time", clock)
     with get_coordinator("gossip:///calls?bind=127.0.0.1:0", "client", seeds=()) as coordinator:
         for port, name in enumerate("ab", 1):
