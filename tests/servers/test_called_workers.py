@@ -64,7 +64,7 @@ def is_scrape_complete(site):
     except httpx2.TransportError:  # a member may answer calls before the outer server listens
         return False
     scraped = re.findall(r'^gossipgroups_reachable{worker="(\d+)-', reply.text, re.M)
-    return sorted(scraped) == sorted(member.rpartition("-")[2] for member in members_of(site))
+    return sorted(scraped) == sorted(member.split("-")[-2] for member in members_of(site))
 
 
 @contextmanager
@@ -77,7 +77,7 @@ def calling(site):
             reply = http.post(f"http://{GROUP}/work").raise_for_status()  # a POST is never repeated
             member = reply.extensions["member_id"]
             assert member == reply.json()["name"]
-            assert member.endswith(f"-{reply.json()['pid']}")
+            assert member.split("-")[-2] == str(reply.json()["pid"])
             repliers.append(member)
 
     transport = GroupTransport(site.peer, GROUP)
@@ -146,3 +146,22 @@ def test_refused_join_stops_the_worker(site, way):
     site.launch(command_of(site, way), [])
     assert site.server.wait(LIMIT) != 0
     assert "MemberAlreadyJoined" in site.log
+
+
+def test_reload_keeps_the_replica_ready(site):
+    write_agent(site, {"server.in_lifespan": "finishing(server).in_lifespan"})
+    site.peer.create_group(GROUP).get(LIMIT)
+    site.launch(command_of(site, "workers"), [])
+    site.wait(lambda: site.log.count("startup complete") == len(members_of(site)) == 2)
+    site.hang_up()
+    site.wait(lambda: any("gossipgroups.draining" in each for each in members_of(site).values()))
+    # Each probe has a connection of its own, so that some of them reach the stopping worker.
+    url, headers = f"http://127.0.0.1:{site.port}/gossip/ready", {"connection": "close"}
+    with (
+        httpx2.Client(headers=headers, trust_env=False, timeout=LIMIT) as http,
+        ThreadPoolExecutor(4) as pool,
+    ):
+        assert set(pool.map(lambda _: http.get(url).status_code, range(100))) == {200}
+    site.write("done", "")
+    site.wait(lambda: site.log.count("shutdown complete") == 2)
+    stop(site)
