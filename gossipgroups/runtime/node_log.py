@@ -12,7 +12,6 @@ from collections.abc import Iterable, Sequence
 from dataclasses import fields
 from math import inf
 
-from gossipgroups.config import Config
 from gossipgroups.errors import describe_outdated
 from gossipgroups.events import (
     AddressUnreachable,
@@ -39,14 +38,13 @@ MIN_LOGGED_STALL = 1.0
 
 
 class StallLog:
-    """Logs the long stalls of the coordinator called `name`, and those that it should have survived."""
+    """Logs the long stalls of the coordinator called `name`."""
 
-    def __init__(self, name: str, config: Config) -> None:
-        self._name, self._config = name, config
-        self._total, self._deaths = 0.0, 0
-        self._paused_at = self._resumed_at = -inf
+    def __init__(self, name: str) -> None:
+        self._name = name
+        self._total = 0.0
 
-    def report(self, stats: Stats, now: float) -> None:
+    def report(self, stats: Stats) -> None:
         """Log a stall since the last call. It is measured from the missed wake-up, not from its start."""
         seconds, self._total = stats.stalled_seconds - self._total, stats.stalled_seconds
         if seconds >= MIN_LOGGED_STALL:
@@ -56,19 +54,6 @@ class StallLog:
                 coordinator=self._name,
                 seconds=seconds,
             )
-            began = now - seconds - self._config.probe_period  # at the earliest
-            if began > self._resumed_at + self._config.probe_period:  # or peers saw only one pause
-                self._paused_at = began
-            self._resumed_at = now
-        if stats.deaths > self._deaths and now < self._paused_at + self._config.silent_timeout:
-            logger.warning(
-                "coordinator %(coordinator)r was declared dead after a pause shorter than its silent_timeout "
-                "of %(seconds)g s. Unless the network failed too, a peer runs release 0.11.0 with a "
-                "shorter timeout; upgrade it",
-                coordinator=self._name,
-                seconds=self._config.silent_timeout,
-            )
-        self._deaths = stats.deaths
 
 
 def is_reminder_due(count: int, logged: int, seconds: float) -> bool:
