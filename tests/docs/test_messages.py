@@ -14,8 +14,8 @@ pytestmark = pytest.mark.usefixtures("untraced")
 
 (CODE,) = (block.code for block in blocks_of(ROOT / "docs" / "messages.md") if '"evict"' in block.code)
 HOSTS = ("alpha", "beta", "gamma")
-PARTITION = Schedule(HOSTS, (Partition({"alpha"}), Wait(6.0), Heal()))
-PAUSE = Schedule(HOSTS, (Pause("alpha"), Wait(6.0), Resume("alpha")))
+PARTITION = Schedule(HOSTS, (Partition({"alpha"}), Wait(15.0), Heal()))
+PAUSE = Schedule(HOSTS, (Pause("alpha"), Wait(15.0), Resume("alpha")))
 UNNOTICED_DEATH = Schedule(
     HOSTS,
     (Wait(0.603), Partition({"beta"}), Wait(1.857), Partition({"alpha"}), Wait(1.809), Heal()),
@@ -94,3 +94,9 @@ def test_cache_is_stale_if_it_is_cleared_less_often(events, schedule):
     code = replaced(CODE, 'coordinator.watch_join_group("caches", tell_to_clear)', "")
     with pytest.raises(AssertionError, match="stale entries"):
         play(replaced(code, "(MemberJoinedGroup, DeclaredDead, EventsLost)", events), schedule)
+
+
+def test_repeated_eviction_alone_covers_a_short_outage():
+    code = replaced(CODE, 'coordinator.watch_join_group("caches", tell_to_clear)', "")
+    outage = Schedule(HOSTS, (Partition({"alpha"}), Wait(4.0), Heal()))
+    play(replaced(code, "(MemberJoinedGroup, DeclaredDead, EventsLost)", "()"), outage)
