@@ -138,7 +138,7 @@ def demo(nodes: int, preset: str, http: str | None, as_json: bool) -> None:
 
 @gossipgroups.command()
 @click.option(
-    "--member-id", metavar="ID", help="Name of this node and member.  [default: hostname-pid-suffix]"
+    "--member-id", metavar="ID", help="Name of this node and member.  [default: hostname-random-pid]"
 )
 @click.option("--group", "groups", multiple=True, metavar="NAME", help="Group to join or create; repeatable.")
 @click.option(

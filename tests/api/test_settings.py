@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import pickle
 import random
+import re
 import socket
 import subprocess
 import sys
@@ -142,7 +143,7 @@ def test_default_member_id_uses_the_pid_of_the_starting_process(monkeypatch):
         pickled = pickle.dumps(get_coordinator(seeds=()))
     with pickle.loads(pickled) as coordinator:  # noqa: S301
         assert coordinator.member_id == coordinator.node.name == get_coordinator().member_id
-        assert coordinator.member_id.startswith(f"{socket.gethostname()}-{os.getpid()}-")
+        assert re.fullmatch(f"{socket.gethostname()}-[0-9a-f]{{8}}-{os.getpid()}", coordinator.member_id)
 
 
 def test_default_member_id_is_the_same_before_the_start_and_after_a_restart():
