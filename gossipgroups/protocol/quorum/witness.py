@@ -23,6 +23,7 @@ from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.connections import Attempt, TcpEvent
 from gossipgroups.protocol.swim.detector import Detector
 from gossipgroups.protocol.swim.probe import Probe, Purpose
+from gossipgroups.protocol.swim.suspicion import is_patient
 from gossipgroups.protocol.wire.messages import MAX_EXITED, MAX_TAGS, Absent
 from gossipgroups.protocol.wire.outbox import Outbox
 
@@ -168,14 +169,17 @@ class Witness:
         electorate, seeds = self._electorate, self._silent_seeds
         has_lease, holders = self._lease.is_valid(now), electorate.holders(now)
         # In a tie, each side may hand over its own shards, once it knows which workers are on the other.
-        has_silent_worker = not electorate.silent().isdisjoint(self._workers.ids)
-        is_settled_tie = 2 * tally.reached == tally.voters and not has_silent_worker
+        silent_workers = sorted(electorate.silent() & self._workers.ids)
+        is_settled_tie = 2 * tally.reached == tally.voters and all(map(self._dies_late, silent_workers))
+        claims = electorate.claims_in_force(now)
+        if is_settled_tie:
+            claims.update(dict.fromkeys(silent_workers))  # they count as absent, with unknown claims
         standing = Standing(
             may_keep=has_lease,
             may_start=has_lease and (tally.has_majority or is_settled_tie),
             is_informed=self._inquiries.is_informed and not seeds.is_waiting,
             may_be_cut_off=bool(seeds.unreached),
-            holders=electorate.claims_in_force(now),
+            holders=claims,
         )
         if standing != self.standing:
             self.standing = standing
@@ -190,6 +194,14 @@ class Witness:
             held_until=held_until,
             timed_out=electorate.timed_out,
         )
+
+    def _dies_late(self, suspect: NodeId) -> bool:
+        """Return whether a suspect has a long silence timeout.
+
+        A tie must not wait for its death. A shard that is released meanwhile would stay idle until the tie
+        ends, because no node would have seen it running on this side since the loss.
+        """
+        return is_patient(self._state.replica.nodes[suspect].silent_timeout, self._config)
 
     def _follow_live_set(self, now: float) -> None:
         live, nodes = self._state.live, self._state.replica.nodes

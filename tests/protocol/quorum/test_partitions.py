@@ -71,7 +71,8 @@ def test_both_sides_of_a_tie_keep_their_runs_and_start_nothing(workers):
 
 
 @long
-def test_side_of_a_tie_hands_over_its_own_shards_in_a_rollout():
+@pytest.mark.parametrize("config", [CONFIG, CONFIG.but(silent_timeout=30)], ids=["default", "patient"])
+def test_side_of_a_tie_hands_over_its_own_shards_in_a_rollout(config):
     async def scene(fleet):
         fleet.start("w0-second", "w0")
         await trio.sleep(5)
@@ -84,7 +85,7 @@ def test_side_of_a_tie_hands_over_its_own_shards_in_a_rollout():
             await trio.sleep(15)
         return fleet.figures()
 
-    figures = play(scene, named("w", 2))
+    figures = play(scene, named("w", 2), config=config)
     assert figures.starts
     assert (figures.twice, figures.is_stuck) == (0, False)
     assert figures.idle < 1

@@ -119,8 +119,8 @@ def test_patient_nodes_find_a_busy_peer_within_seconds():
 
 
 @long
-def test_node_that_starts_during_the_pause_does_not_report_a_death():
-    """It cannot reach the suspect through its seed either, which proves nothing yet."""
+def test_node_that_starts_during_the_pause_adopts_the_suspect():
+    """It cannot verify the suspect, but nothing converges until all nodes have the same live set."""
     cluster = Cluster(3, LAN.but(silent_timeout=30))
     late = cluster.simulation.start(address_of(9))
     cluster.simulation.pause(cluster.member)
@@ -129,4 +129,4 @@ def test_node_that_starts_during_the_pause_does_not_report_a_death():
     cluster.simulation.advance(1)
     late.node.seek(tuple(SEEDS), late.clock.read(cluster.simulation.now))
     assert not cluster.is_evicted_within(16)
-    assert late.node.node_id in cluster.peers[0].node.state.live
+    assert late.node.state.live.digest == cluster.peers[0].node.state.live.digest
