@@ -88,6 +88,8 @@ def main() -> None:
         processes[0].kill()
         print(f"killed a process with {len(parts[0])} agents")
         give_tasks(coordinator, AGENTS - len(parts[0]))
+        for process in processes:
+            process.kill()  # after SIGTERM, each agent would report its leave
 
 
 if __name__ == "__main__":
