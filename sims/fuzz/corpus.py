@@ -92,6 +92,10 @@ def record() -> dict[bytes, str]:
     for request in processes[3].node.messenger.take_incoming():
         simulation.reply(processes[3], request, ANSWERED, b"\xa5hello")
     simulation.advance(1.0)
+    # A node with jobs asks its peers for the nodes that are absent.
+    for process in (processes[0], processes[3]):
+        process.node.set_job_groups(frozenset({"group-0"}), process.clock.read(simulation.now))
+    simulation.advance(3.0)
     return recorder.payloads
 
 

@@ -15,6 +15,7 @@ import msgpack
 
 from gossipgroups.config import DATAGRAM_BYTES
 from gossipgroups.protocol.ids import Address, NodeId, encode_name
+from gossipgroups.protocol.quorum.absent import ANY_JOB, EVERY_GROUP, tags_of
 from gossipgroups.protocol.registers import (
     MAX_COUNTER,
     GroupRegister,
@@ -32,6 +33,8 @@ from gossipgroups.protocol.wire.messages import (
     NO_COOKIE,
     SLOTS,
     WORKING,
+    Absent,
+    Absentee,
     Accusation,
     Accusations,
     Ack,
@@ -39,8 +42,10 @@ from gossipgroups.protocol.wire.messages import (
     Acks,
     Answer,
     Ask,
+    AskAbsent,
     AskAddress,
     AskGone,
+    AskPadding,
     Buckets,
     Busy,
     BusyReport,
@@ -49,9 +54,11 @@ from gossipgroups.protocol.wire.messages import (
     Gone,
     Hashes,
     Interval,
+    JobClaim,
     Joining,
     Nack,
     NotMe,
+    Padding,
     Ping,
     PingReq,
     Proof,
@@ -191,6 +198,50 @@ def _u32(rng: Rng) -> int:
     return _number(rng, 2**32 - 1)
 
 
+def _node_ids(rng: Rng) -> list[NodeId]:
+    return rng.sample(IDS, rng.randrange(3))
+
+
+def _cursor(rng: Rng) -> bytes:
+    return rng.choice((b"", _node_id(rng)))
+
+
+def _tags(rng: Rng) -> bytes:
+    return b"".join(rng.sample([ANY_JOB, EVERY_GROUP, *tags_of(NAMES[:1])], rng.randrange(3)))
+
+
+def _absentee(rng: Rng) -> Absentee:
+    """Half of the nodes are unknown to the target, because it adopts none that it sees alive."""
+    return Absentee(
+        node_id=rng.choice((_node_id(rng), NodeId(rng.randbytes(8)))),
+        name=encode_name(rng.choice(NAMES)),
+        address=rng.randbytes(rng.choice(ADDRESS_BYTES)),
+        tags=_tags(rng),
+        lost_for=_number(rng, MAX_COUNTER),
+        outvoted_for=_number(rng, MAX_COUNTER),
+        expires_in=_number(rng, MAX_COUNTER),
+        knows_claims=rng.randrange(2),
+        claims=[JobClaim(rng.randbytes(8), rng.randbytes(12)) for _ in range(rng.randrange(3))],
+    )
+
+
+def _absent(rng: Rng) -> Absent:
+    return Absent(
+        after=_cursor(rng),
+        has_more=rng.randrange(2),
+        absentees=[_absentee(rng) for _ in range(rng.randrange(3))],
+        exited=_node_ids(rng),
+        vouches_for=_tags(rng),
+        live=_digest(rng),
+        has_jobs=rng.randrange(2),
+        is_waiting=rng.randrange(2),
+        voters=_u32(rng),
+        reached=_u32(rng),
+        drain_timeout=_number(rng, MAX_COUNTER),
+        doubt_timeout=_number(rng, MAX_COUNTER),
+    )
+
+
 def _accusations(rng: Rng) -> Accusations:
     return Accusations(
         [
@@ -267,6 +318,10 @@ _SECTIONS: tuple[Callable[[Rng], Section], ...] = (
     lambda rng: Busy([BusyReport(_node_id(rng), _number(rng, MAX_COUNTER), _number(rng, MAX_COUNTER))]),
     _ask,
     _answer,
+    lambda rng: AskAbsent(_cursor(rng), rng.randrange(2), _node_ids(rng)),
+    _absent,
+    lambda rng: AskPadding(),
+    lambda rng: Padding(rng.randbytes(rng.choice((0, 1, 200)))),
 )
 
 
