@@ -56,7 +56,7 @@ class Plan:
         """The `lan` preset, with its timers multiplied by `slowdown`."""
         lan = Config.lan()
         slowed = [setting.name for setting in fields(lan) if setting.name.endswith(SLOWED)]
-        values = {name: getattr(lan, name) * self.slowdown for name in slowed}
+        values = {name: getattr(lan, name) * self.slowdown for name in slowed if getattr(lan, name)}
         values["busy_timeout"] = min(values["busy_timeout"], MAX_BUSY_TIMEOUT)
         return lan.but(**values)
 
