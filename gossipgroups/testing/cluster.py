@@ -19,6 +19,7 @@ from gossipgroups.testing.history import Fault, Note
 from gossipgroups.testing.medium import Line
 from gossipgroups.testing.network import SimulatedNetwork
 from gossipgroups.testing.recorder import ProcessRecorder, Recorder
+from gossipgroups.testing.recovery import FORGET_INTERVAL, forget_exited_nodes
 from gossipgroups.testing.stacks import describe_waits
 from gossipgroups.testing.timeline import timeline
 
@@ -392,7 +393,11 @@ class Cluster:
                 if always is not None and not ended.is_set():
                     self._check_always(always)
         # Ending as soon as the check passes would miss whatever the last fault has yet to cause.
-        await self._wait(within, always)
+        deadline = trio.current_time() + within
+        while (remaining := deadline - trio.current_time()) > FORGET_INTERVAL:
+            forget_exited_nodes(self.recorder)
+            await self._wait(FORGET_INTERVAL, always)
+        await self._wait(remaining, always)
         if after_calm is not None:
             try:
                 if failure := self._check(after_calm):

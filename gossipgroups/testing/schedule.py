@@ -97,6 +97,10 @@ class Schedule:
         program, because a pending restart on its host cannot begin sooner, and then for `within` more
         seconds. It then checks `after_calm`, stops all programs, and checks `final`.
 
+        During those seconds, the nodes are told which processes have exited, as by `gossipgroups forget`.
+        Jobs therefore run again even if half of the machines are lost. To test how long they wait without an
+        operator, end the schedule with a `Wait`. See docs/jobs.md#when-jobs-wait.
+
         In an async test, this call blocks the test's event loop until it returns.
 
         Args:

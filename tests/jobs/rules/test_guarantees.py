@@ -61,6 +61,11 @@ def test_repeated_job_waits_for_the_cleanup_of_an_outdated_run():
     assert outdated.ended <= repeat.began
 
 
+def test_job_runs_again_once_the_lost_half_is_forgotten():
+    steps = (Crash("b", silent=True), Wait(0.7), Stop("c"))
+    check_handover(Workload(), Schedule(("a", "b", "c"), steps))
+
+
 SHARDS = Workload(shards=7)
 VOTED = Workload(shards=3, majority=Majority(of=3, cleanup=CLEANUP))
 ISOLATE = [Wait(5), Partition(frozenset("a"))]

@@ -15,8 +15,9 @@ import trio
 import gossipgroups as gg
 from gossipgroups.api.base import snapshot_of
 from gossipgroups.logs import error_hook
-from gossipgroups.testing import Step, Wait
+from gossipgroups.testing import Crash, Step, Wait
 from gossipgroups.testing.process import current_process
+from gossipgroups.testing.recovery import forget_exited_nodes
 
 GROUP = "workers"
 RECOVERY_TIME = 90
@@ -252,6 +253,7 @@ class Trial:
     runs: list[Run] = field(default_factory=list)
     apps: dict[str, App] = field(default_factory=dict)
     is_ending: bool = False
+    _lost_hosts: set[str] = field(default_factory=set)
     _all_apps: list[App] = field(default_factory=list)
     _recent: list[list[Run]] = field(default_factory=list)
 
@@ -290,6 +292,8 @@ class Trial:
     def _take(self, step, cluster):
         if not isinstance(step, Disturb):
             result = step.take(cluster)
+            if isinstance(step, Crash) and step.silent:
+                self._lost_hosts.add(step.host)
             self._record_pauses()
             return result
         if step.host not in cluster.up or step.host not in self.apps:
@@ -313,6 +317,8 @@ class Trial:
         self._record_pauses()
 
     def _check(self, cluster):
+        if not self.is_ending and self._is_outvoted(cluster):
+            forget_exited_nodes(cluster.recorder)
         if self.is_ending:
             for host in cluster.up:
                 self.apps[host].disturb("cancel", 0)
@@ -324,6 +330,10 @@ class Trial:
         else:
             self._recent.clear()
         return False
+
+    def _is_outvoted(self, cluster):
+        """Return whether so many machines are lost that the jobs may wait for an operator."""
+        return len(self._lost_hosts - cluster.up) >= len(cluster.up)
 
     def _running(self):
         return [run for run in self.runs if run.ended == inf]
