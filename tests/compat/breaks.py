@@ -59,6 +59,12 @@ BREAKS: tuple[Break, ...] = (
         samples=("tests/servers/test_called_workers.py::test_worker_finishes_its_conversations",),
     ),
     Break(
+        step="Kill a process with SIGKILL if it must end without running any of its code.",
+        samples=(
+            "tests/integration/test_examples.py::test_many_agents_help_each_other_before_and_after_a_kill",
+        ),
+    ),
+    Break(
         step="Give a job a `key` if its callers pass different functions.",
         samples=("tests/integration/test_examples.py::test_fenced_store_rejects_the_paused_writer",),
     ),

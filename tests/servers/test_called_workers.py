@@ -64,7 +64,7 @@ def is_scrape_complete(site):
     except httpx2.TransportError:  # a member may answer calls before the outer server listens
         return False
     scraped = re.findall(r'^gossipgroups_reachable{worker="(\d+)-', reply.text, re.M)
-    return sorted(scraped) == sorted(member.split("-")[-2] for member in members_of(site))
+    return sorted(scraped) == sorted(member.rpartition("-")[2] for member in members_of(site))
 
 
 @contextmanager
@@ -77,7 +77,7 @@ def calling(site):
             reply = http.post(f"http://{GROUP}/work").raise_for_status()  # a POST is never repeated
             member = reply.extensions["member_id"]
             assert member == reply.json()["name"]
-            assert member.split("-")[-2] == str(reply.json()["pid"])
+            assert member.rpartition("-")[2] == str(reply.json()["pid"])
             repliers.append(member)
 
     transport = GroupTransport(site.peer, GROUP)
