@@ -539,7 +539,7 @@ def test_every_script_is_listed() -> None:
 def test_help_has_every_option_and_valid_examples() -> None:
     text = invoke("--help").stdout
     assert all(option in text for parameter in run.params[1:] for option in parameter.opts)
-    assert "suspicion_multiplier" in text
+    assert "silent_timeout" in text
     examples = re.findall(r"python -m sims run (--.*)", text)
     assert len([scenario_of(flags) for flags in examples]) == 6
 
