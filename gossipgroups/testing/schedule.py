@@ -188,6 +188,9 @@ class Schedule:
         """Add the notes that explain a failure, and how to repeat it."""
         if _is_missing_asyncio(error):
             error.add_note('for an asyncio program, pass backend="asyncio"')
+        for vacuity in cluster.recorder.vacuity.findings():
+            if vacuity.is_proven and error.args != (vacuity.text,):
+                error.add_note(f"likely cause: {vacuity.text}")
         _explain(error, cluster.recorder.history(), page)
         if cluster.recorder.warning:
             error.add_note(f"warning: {cluster.recorder.warning}")

@@ -166,6 +166,19 @@ def test_run_fails_if_no_cluster_forms(url, options, cause, steps):
         play(member_program(url, **options), steps, ready=lambda up: True)
 
 
+@pytest.mark.parametrize(
+    ("program", "cause"),
+    [
+        (member_program("gossip://seed-1/shop"), "no cluster formed"),
+        (job_program("asyncio", "single", fail), "job of 'workers' was not tested"),
+    ],
+    ids=["no cluster", "failing job"],
+)
+def test_failed_check_names_the_reason_why_nothing_worked(program, cause):
+    with pytest.raises(AssertionError, match=f"(?s)does not hold.*likely cause: {cause}"):
+        play(program, after_calm=lambda up: False)
+
+
 def test_crash_of_a_seed_that_has_not_started_causes_only_a_warning():
     program = member_program("gossip://alpha?bind=0.0.0.0:7946", {"alpha": 6})
     with pytest.warns(RuntimeWarning, match="no cluster formed.*pass a 'ready' check"):
