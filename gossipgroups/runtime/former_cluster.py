@@ -14,9 +14,8 @@ from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
 
-import trio
-
 from gossipgroups.discovery.local_directory import LocalDirectory
+from gossipgroups.discovery.local_io import run_local_io
 from gossipgroups.discovery.precedence import FormerCluster
 from gossipgroups.discovery.url import shown_cluster
 from gossipgroups.errors import InvalidValue
@@ -66,7 +65,7 @@ async def _find_local_node(former: FormerCluster, node: Node) -> str | None:
                 return f"{row['name']!r} (process {row['pid']})"
         return None
 
-    return await trio.to_thread.run_sync(find, abandon_on_cancel=True)
+    return await run_local_io(find)
 
 
 def _may_have_variables(pid: int, assignments: Collection[str]) -> bool:

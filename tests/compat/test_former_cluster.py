@@ -7,6 +7,7 @@ from contextlib import ExitStack
 
 import pytest
 import tooz
+import trio
 from tooz import coordination
 
 import gossipgroups as gg
@@ -216,3 +217,15 @@ def test_old_cluster_with_an_altered_name_is_joined_through_the_encoded_one(star
     with pytest.raises(gg.InvalidValue, match="gossip:///shop%0D"):
         gg.get_coordinator()
     assert nodes_seen_by("gossip:///shop%0D") == {"old", "new"}
+
+
+@needs_proc
+async def test_old_local_process_is_seen_while_the_thread_pool_is_full(start_old, keys, monkeypatch):
+    monkeypatch.setenv("GOSSIPGROUPS_CLUSTER", "shop")
+    start_old(f"gossip://?keys={keys}")
+    pool = trio.to_thread.current_default_thread_limiter()
+    pool.total_tokens = 1
+    async with pool:
+        with trio.fail_after(LIMIT), pytest.raises(gg.InvalidValue, match="still runs in 'default'"):
+            async with gg.open_coordinator("new", keys=keys, isolation="task"):
+                pass
