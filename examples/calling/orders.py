@@ -82,7 +82,7 @@ async def agent(name: str, database: Database) -> None:
         return Response()
 
     app = Starlette(routes=[Route("/orders", receive_order, methods=["POST"])])
-    config = uvicorn.Config(app, host="0.0.0.0", port=0, log_config=None, timeout_graceful_shutdown=10)
+    config = uvicorn.Config(app, host="0.0.0.0", port=0, log_config=None)
     async with (
         get_coordinator(URL, name) as coordinator,
         Clients(coordinator, "agents", connect, (httpx.TransportError,), timeout=2) as clients,
