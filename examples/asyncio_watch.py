@@ -9,14 +9,13 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import os
 from contextlib import suppress
 
 from gossipgroups import get_coordinator
 
 
 async def main(url: str, seconds: float) -> None:
-    async with get_coordinator(url, f"host-{os.getpid()}") as coordinator:
+    async with get_coordinator(url) as coordinator:
         await coordinator.join_group("workers", create=True)
         views = coordinator.views("workers")
         print("members:", *sorted((await anext(views)).members), flush=True)

@@ -10,7 +10,6 @@ any other cluster:
 from __future__ import annotations
 
 import argparse
-import os
 import queue
 
 import gossipgroups
@@ -18,7 +17,7 @@ import gossipgroups
 
 def main(url: str) -> None:
     events: queue.SimpleQueue[gossipgroups.MemberJoinedGroup] = queue.SimpleQueue()
-    coordinator = gossipgroups.get_coordinator(url, f"host-{os.getpid()}")
+    coordinator = gossipgroups.get_coordinator(url)
     coordinator.start()
 
     try:

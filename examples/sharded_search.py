@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import os
 import unicodedata
 from collections.abc import Callable
 from contextlib import suppress
@@ -60,7 +59,7 @@ async def work(coordinator: BlockingCoordinator, word: str, report: Callable[[st
 
 
 async def main(url: str, word: str) -> None:
-    async with get_coordinator(url, f"worker-{os.getpid()}") as coordinator:
+    async with get_coordinator(url) as coordinator:
         await work(coordinator, word, partial(print, flush=True))
 
 

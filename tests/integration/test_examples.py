@@ -94,7 +94,9 @@ def test_asyncio_watch() -> None:
     command = [sys.executable, str(EXAMPLES / "asyncio_watch.py"), url, "--seconds", str(2 * LIMIT)]
     with spawned(*command, **CAPTURED) as first:
         assert first.stdout is not None
-        assert first.stdout.readline() == f"members: host-{first.pid}\n"
+        label, first_id = first.stdout.readline().split()
+        assert label == "members:"
+        assert first_id.endswith(f"-{first.pid}")
         # Views coalesce, so each change must be printed before the next is made.
         with gossipgroups.get_coordinator(url, "other") as other:
             other.join_group("workers").get(LIMIT)
@@ -102,12 +104,12 @@ def test_asyncio_watch() -> None:
         assert first.stdout.readline() == "left: other\n"
         members = run("asyncio_watch.py", url, "--seconds", "0.1")[0].split()[1:]
         assert len(members) == 2
-        assert f"host-{first.pid}" in members
+        assert first_id in members
 
 
 def test_blocking() -> None:
     joined, offers = run("blocking.py")
-    name = re.fullmatch(r"callback: (host-\d+) joined", joined)
+    name = re.fullmatch(r"callback: (\S+-\d+) joined", joined)
     assert name, joined
     assert offers == f"{name[1]} offers {{'slots': 2}}"
 
@@ -117,7 +119,7 @@ def test_blocking_in_existing_cluster() -> None:
         neighbour.join_group("workers", "advice", create=True).get(LIMIT)
         lines = run("blocking.py", f"gossip://{address_of(neighbour)}/pair")
         assert lines[0] == "the group already exists"
-        assert lines[-1] == "neighbour offers advice"
+        assert "neighbour offers advice" in lines
         assert neighbour.get_members("workers").get(LIMIT) == {"neighbour"}, "the example must leave on exit"
 
 
@@ -159,8 +161,12 @@ def test_sharded_search_survives_a_killed_worker() -> None:
 
     def result(process, workers):
         """Return the next result that the process prints for exactly these workers."""
-        suffix = f"; workers: {' '.join(sorted(f'worker-{worker.pid}' for worker in workers))}\n"
-        return next(line.removesuffix(suffix) for line in process.stdout if line.endswith(suffix))
+        for line in process.stdout:
+            matches, _, members = line.partition("; workers: ")
+            pids = [int(member.rpartition("-")[2]) for member in members.split()]
+            if sorted(pids) == sorted(worker.pid for worker in workers):
+                return matches
+        raise AssertionError("the worker has exited")
 
     with ExitStack() as stack:
         first, second = start("snowman"), start("chess")
