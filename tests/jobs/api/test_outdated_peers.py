@@ -15,7 +15,7 @@ from gossipgroups.api.base import snapshot_of
 from gossipgroups.jobs.rows import job_rows
 from gossipgroups.protocol import node
 from gossipgroups.protocol.registers import NodeRegister
-from gossipgroups.protocol.versions import OLDEST_PROTOCOL, OLDEST_RELEASE, PROTOCOL
+from gossipgroups.protocol.versions import OLDEST_PROTOCOL, OLDEST_RELEASE
 from sims.harness.coordinators import Process
 from tests.jobs.api.test_jobs import HOSTS, cluster, warnings_in  # noqa: F401 - a fixture
 
@@ -35,9 +35,9 @@ def versions(monkeypatch):
     """The versions that new nodes advertise, by name. By default, "c" is just too old."""
     chosen = {"c": OLDEST_PROTOCOL - 1}
 
-    def make_register(node_id, incarnation, status, address, name, **options):
-        version = chosen.get(name, PROTOCOL)
-        return UnguardedRegister(node_id, incarnation, status, address, name, version, **options)
+    def make_register(node_id, incarnation, status, address, name, protocols, key_ids):
+        version = chosen.get(name, protocols)
+        return UnguardedRegister(node_id, incarnation, status, address, name, version, key_ids)
 
     monkeypatch.setattr(node, "NodeRegister", make_register)
     return chosen
