@@ -20,6 +20,7 @@ from typing import NoReturn
 
 from gossipgroups.api.exit import stop_before_kill
 from gossipgroups.green_threads import NativeLocal, NativeThread, runs_signal_handlers
+from gossipgroups.logs import logger
 from gossipgroups.reactor.futures import Future
 from gossipgroups.transport.network import KERNEL, current_network
 
@@ -27,6 +28,8 @@ BLOCK_TIMEOUT = 1.0
 """Seconds for the program to leave its blocks after the stop, which may have woken its `finally` clauses."""
 FLUSH_TIMEOUT = 1.0
 """Seconds for writing buffered output, whose reader may be stuck."""
+CHAINED_TIMEOUT = 10.0
+"""Seconds after which a later handler that has passed the signal on has probably relied on ours."""
 INIT_PID = 1
 """The kernel ignores the default action of a signal for this process, as in a container."""
 
@@ -106,7 +109,10 @@ def _load_getsig() -> Callable[[int], int | None]:
 
 def _on_sigterm(_number: int, _frame: FrameType | None) -> None:
     if signal.getsignal(signal.SIGTERM) is not _on_sigterm:
-        return  # the program's own handler calls its predecessor, and does not expect the process to end
+        # A later handler calls its predecessor. It may have begun the program's own stop, which must go on.
+        with suppress(RuntimeError):
+            NativeThread(_warn_if_ignored, "gossipgroups-sigterm").start()
+        return
     if os.getpid() != INIT_PID:
         # A second signal then works even while the main thread runs no Python code.
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
@@ -119,6 +125,16 @@ def _on_sigterm(_number: int, _frame: FrameType | None) -> None:
         NativeThread(_terminate, "gossipgroups-sigterm").start()
     except RuntimeError:  # the process has reached its thread limit
         _kill()
+
+
+def _warn_if_ignored() -> None:
+    with suppress(TimeoutError):
+        Future[None]().result(CHAINED_TIMEOUT)
+    logger.warning(
+        "the process still runs %(seconds)g s after SIGTERM, which a later signal handler has passed on to "
+        "that of a coordinator's block; install that handler before the block, or make it end the process",
+        seconds=CHAINED_TIMEOUT,
+    )
 
 
 def _terminate() -> None:
@@ -165,6 +181,8 @@ def _restore_mask() -> None:
 
 def _after_fork_in_child() -> None:
     global _state  # noqa: PLW0603
+    if _state.is_terminating:  # as when a pool replaces its signalled workers, which would become orphans
+        _kill()
     if _state.blocks:
         _restore_default()
     _state = _State()

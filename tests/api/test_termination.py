@@ -248,6 +248,42 @@ def test_forked_child_has_the_default_action_from_its_first_moment(start):
 
 
 @pytest.mark.long
+def test_child_that_is_forked_during_the_stop_does_not_outlive_it(start):
+    program = """
+        import warnings
+        warnings.simplefilter("ignore", DeprecationWarning)
+        def fork_in_cleanup(stop):
+            say("running")
+            stop.wait()
+            if (child := os.fork()) == 0:
+                os._exit(0)
+            print(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
+        with new() as coordinator:
+            run(coordinator, fork_in_cleanup)
+    """
+    assert start(program).stop() == (KILLED, str(KILLED), "")
+
+
+@pytest.mark.long
+def test_later_handler_that_relies_on_its_predecessor_causes_a_warning(start):
+    program = """
+        import logging
+        from gossipgroups.api import termination
+        termination.CHAINED_TIMEOUT = 0.1
+        class Exit(logging.Handler):
+            def emit(self, record):
+                say(record.getMessage())
+                os._exit(3)
+        logging.getLogger("gossipgroups").addHandler(Exit(logging.WARNING))
+        with new() as coordinator:
+            previous = signal.signal(signal.SIGTERM, lambda *arguments: previous(*arguments))
+            run(coordinator)
+    """
+    status, output, _ = start(program).stop()
+    assert (status, "still runs 0.1 s after SIGTERM" in output) == (3, True)
+
+
+@pytest.mark.long
 def test_later_handler_that_calls_its_predecessor_decides_alone(start):
     program = """
         def handle(number, frame):
