@@ -89,7 +89,7 @@ class Cluster:
         self.unchecked: tuple[str, ...] = ()
         """The hosts that the checks did not cover, because their programs exited too early."""
         self.is_deserted = False
-        """Whether every program had exited by itself before the first step, and none has started since."""
+        """Whether all checks concern running hosts, but no program has run since the first step."""
         self._paused: dict[str, Literal["paused", "busy"]] = {}
         self._resumed_at: dict[str, float] = {}
         self._nursery: trio.Nursery
@@ -207,7 +207,7 @@ class Cluster:
             self.recorder.origin = trio.current_time()
             if always is not None or after_calm is not None:
                 self.unchecked = tuple(host for host in self._hosts if host in self._finished)
-                self.is_deserted = self.unchecked == self._hosts
+                self.is_deserted = self.unchecked == self._hosts and final is None
             for action in actions:
                 if isinstance(action, int | float):
                     await self._wait(action, always)

@@ -411,6 +411,13 @@ def test_run_fails_if_every_program_exits_before_the_first_step(backend, check):
         Schedule(HOSTS).play(program, backend=backend, within=5, **{check: lambda up: True})
 
 
+def test_final_check_still_judges_programs_that_exit_at_once():
+    with pytest.warns(RuntimeWarning, match="did not cover one, two, three"):
+        Schedule(HOSTS).play(
+            sleep_for("trio", lambda host: 0), always=lambda up: True, final=lambda up: not up, within=1
+        )
+
+
 def test_expected_exits_cause_no_warning() -> None:
     Schedule(HOSTS).play(sleep_for("trio", lambda host: 0), within=5)
     Schedule(HOSTS).play(sleep_for("trio", lambda host: 7), always=lambda up: True, within=5)
