@@ -1,7 +1,7 @@
 """Ends the waits of jobs during a schedule's recovery, as an operator would with `gossipgroups forget`.
 
-A lost machine delays its jobs, and the loss of half of the hosts stops them for good. Without an operator, no
-program could promise that its jobs run again after every schedule of faults.
+The loss of half of the hosts stops jobs for good. Without an operator, no program could promise that its jobs
+run again after every schedule of faults. A takeover that needs no operator takes as long as in production.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ FORGET_INTERVAL = 0.5
 
 
 def forget_exited_nodes(recorder: Recorder) -> None:
-    """Tell the running nodes which nodes have exited."""
+    """Tell the nodes whose jobs wait which nodes have exited."""
     if not recorder.jobs:
         return
     exited = frozenset(recorder.exited_nodes)

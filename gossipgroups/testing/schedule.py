@@ -97,9 +97,9 @@ class Schedule:
         program, because a pending restart on its host cannot begin sooner, and then for `within` more
         seconds. It then checks `after_calm`, stops all programs, and checks `final`.
 
-        During those seconds, the nodes are told which processes have exited, as by `gossipgroups forget`.
-        Jobs therefore run again even if half of the machines are lost. To test how long they wait without an
-        operator, end the schedule with a `Wait`. See docs/jobs.md#when-jobs-wait.
+        If jobs wait during those seconds because half of the machines are lost, the simulation acts as the
+        operator who runs `gossipgroups forget`. To test that no operator is needed, end the schedule with a
+        `Wait`, and pass `within=0`. See docs/jobs.md#when-jobs-wait.
 
         In an async test, this call blocks the test's event loop until it returns.
 
@@ -146,7 +146,7 @@ class Schedule:
             - the coordinators of different hosts never saw each other;
             - every run of a retried job raised within a second;
             - the program has jobs, but none started, although the schedule has no step;
-            - there is an `always` or `after_calm` check, and every program exited before the first step.
+            - every program exited before the first step, and `always` or `after_calm` are the only checks.
 
             If the schedule's faults may be the reason, or if only some programs exited too early to be
             checked, the run causes a `RuntimeWarning` instead. To delay the faults, pass `ready`.

@@ -1,4 +1,4 @@
-"""A schedule's recovery ends the waits of jobs for processes that have exited, and no other wait."""
+"""A schedule's recovery ends the waits of jobs that need an operator, and no other wait."""
 
 import asyncio
 from contextlib import contextmanager
@@ -62,15 +62,21 @@ def test_jobs_run_again_after_most_machines_are_lost(backend):
 @pytest.mark.parametrize(
     "steps",
     [
-        (Crash("alpha", silent=True),),
         (*LOSE_TWO, Wait(120)),
         (Crash("alpha", silent=True), Wait(0.7), Stop("beta")),
         (Partition({"gamma"}), Wait(30), Crash("alpha"), Stop("beta"), Wait(30)),
     ],
-    ids=["one lost machine", "long wait", "tie after a stop", "exits during a partition"],
+    ids=["long wait", "tie after a stop", "exits during a partition"],
 )
 def test_jobs_run_again_soon_after_any_exit(steps):
     play(steps)
+
+
+def test_takeover_that_needs_no_operator_takes_its_real_time():
+    steps = (Crash("alpha", silent=True),)
+    with pytest.raises(AssertionError, match="every_shard_runs"):
+        play(steps, within=15)
+    play(steps, within=30)
 
 
 def test_jobs_wait_until_the_recovery():
