@@ -15,6 +15,8 @@ The constants below have these effects:
 - A single timeout causes no pause if its member has answered other calls in the meantime.
 - Cancellations move keys only after calls with five different keys, during each of which only other members
   answered. A user who presses "stop" must not lose a conversation.
+- A busy caller's own delay excuses a failure, but not a further one in a row while another member keeps
+  answering in time. The delay is the same for both, so it does not explain the difference.
 - If all members fail, or the only one does, nobody is avoided. Each is reported after three failures in a
   row, or later if the group often fails anyway.
 - A member is reported once for each fault, and at most once a minute. The fault is over when successes have
@@ -54,6 +56,9 @@ TOGETHER = 0.25
 CONCURRENT = 5.0
 """Another member's failure shows a shared fault for this long, or until this member has failed twice.
 If older failures counted, a key could stay on the only member that is still broken."""
+PUNCTUAL_ANSWERS = 10
+"""After the caller's delay has spoilt a call to a member, that member needs this many answers in a row to
+show that the delay is harmless. Fewer may be luck, where the delay spoils calls at random."""
 WARNING_INTERVAL = 60.0
 MAX_REASON = 300
 """Characters of an exception's message that are shown."""
@@ -71,6 +76,8 @@ class Failure(NamedTuple):
 
 CANCELLED = Failure("the caller gave up before the reply", is_outage=False)
 """A caller with a time limit of its own cancels every call to a member that hangs."""
+CANCELLED_EARLY = Failure("the caller was busy, and gave up before the reply", is_outage=False)
+"""It moves no key. The member may be sound, and only lack the open connection that the others have."""
 
 
 @dataclass(eq=False, slots=True)
@@ -197,6 +204,10 @@ class Health:
     answered_at: float = -inf
     failed_at: float = -inf
     failed_call_started: float = -inf
+    silent_since: float = inf
+    """The time of the first failure since its latest answer that the caller's delay may have caused."""
+    punctual_answers: float = inf
+    """Its answers since the latest such failure."""
     pause: float = 0.0
     paused_at: float = -inf
     is_reported: bool = False
@@ -228,6 +239,8 @@ class Health:
         self.outages.add_success()
         self.answered_at = attempt.answered_at = now
         self.cancelled_keys.clear()
+        self.silent_since = inf
+        self.punctual_answers += 1
         # A member that is too slow for its keys still answers some of its backlog, just in time. Those
         # answers take strikes away, but do not show that it has recovered.
         is_from_backlog = self.failed_call_started < attempt.started < self.failed_at
@@ -250,6 +263,16 @@ class Health:
         has_outlasted_a_failure = attempt.answered_at < self.failed_at
         if has_outlasted_a_failure:
             self.outages.add_credit()
+
+    def record_delay(self, attempt: Attempt, now: float, others: Sequence[Health]) -> bool:
+        """Note a failure that the caller's own delay may have caused. Return whether that excuses it."""
+        self.silent_since = min(self.silent_since, now)
+        self.punctual_answers = 0
+        is_first_event = attempt.started < self.silent_since  # one stall spoils all open calls
+        return is_first_event or not any(
+            other.answered_at > self.silent_since and other.punctual_answers >= PUNCTUAL_ANSWERS
+            for other in others
+        )
 
     def record_failure(
         self, failure: Failure, attempt: Attempt, now: float, others: Sequence[Health]

@@ -4,8 +4,9 @@ A time limit keeps running while the loop is busy. Each step of a call needs sev
 connection to a healthy member times out after 2 s if each turn takes 0.3 s. A timeout's own lateness does not
 show that, because the loop may have been blocked earlier in the wait.
 
-The caller's *delay* in a wait is the duration of as many of its latest slow turns as the step can need. More
-turns add nothing, so a member that stays silent for long enough is blamed however busy the caller is.
+The caller's *delay* in a wait is the duration of its slowest recent run of as many turns as the step can
+need. More turns add nothing, so a member that stays silent for long enough is blamed however busy the caller
+is. So is one that stays silent while another keeps answering, which `Health.record_delay` decides.
 """
 
 from __future__ import annotations
@@ -16,7 +17,6 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from contextvars import copy_context
-from heapq import nlargest
 from typing import NamedTuple
 
 import trio
@@ -26,9 +26,11 @@ from gossipgroups.calling.loops import current_clock, in_trio
 INTERVAL = 0.1
 """Seconds between samples while the loop keeps up."""
 SLOW_TURN = 0.01
-"""Seconds. After a sample that is later than this, the next one is due in the very next turn."""
+"""Seconds. After a sample that is later than this, the next two are due in the very next turns."""
 TURNS_OF_STEP = 12
 """Enough to connect, for a TLS handshake, or for a request and its reply. httpx needs up to 7 for each."""
+TURNS_OF_CONNECT = 7
+"""What httpx needs to connect, without any margin."""
 TURNS_OF_READ = 4
 """Enough for a single read or write, and for the delivery of its timeout."""
 MIN_DELAY = 0.05
@@ -76,8 +78,9 @@ class LoopLag:
         now = self.clock()
         samples = [*self._samples, _Sample(now, self._lateness(now))]
         recent = [sample for sample in samples[:-turns] if sample.taken_at > now - RECENT] + samples[-turns:]
-        delays = (min(lateness, taken_at - start) for taken_at, lateness in recent if taken_at > start)
-        return sum(nlargest(turns, delays))
+        delays = [min(lateness, taken_at - start) for taken_at, lateness in recent if taken_at > start]
+        # The largest samples alone would overstate it in trio, where one covers up to two turns, or none.
+        return max((sum(delays[first : first + turns]) for first in range(len(delays))), default=0.0)
 
     def _lateness(self, now: float) -> float:
         return 0.0 if self._due is None else max(0.0, now - self._due)
@@ -86,11 +89,13 @@ class LoopLag:
         """Record a sample, and set the time of the next, if any."""
         now = self.clock()
         lateness = self._lateness(now)
+        # trio shuffles its tasks, so one sample may directly follow another although every turn is slow.
+        was_slow = bool(self._samples) and self._samples[-1].lateness > SLOW_TURN
         self._samples.append(_Sample(now, lateness))
         if not self._waits:
             self._due = None
         else:
-            self._due = now if lateness > SLOW_TURN else now + INTERVAL
+            self._due = now if was_slow or lateness > SLOW_TURN else now + INTERVAL
 
     def _sample_in_asyncio(self) -> None:
         self._sample()

@@ -11,7 +11,7 @@ from gossipgroups.calling.choice import (
     Need,
     Where,
 )
-from gossipgroups.calling.health import CANCELLED, Attempt, Failure
+from gossipgroups.calling.health import CANCELLED, CANCELLED_EARLY, Attempt, Failure
 from gossipgroups.calling.log import logger
 from gossipgroups.calling.roster import Roster
 from gossipgroups.calling.shortages import Shortage, ShortageLog
@@ -72,14 +72,24 @@ class Outcomes:
             is_rejected = isinstance(call.status, int) and call.status >= 400
             self._count(call, "rejected" if is_rejected else "succeeded")
 
-    def record_cancellation(self, call: Call, now: float, *, is_excused: bool) -> None:
-        """Count a cancelled call against its member, unless that had begun to answer, or had no chance to."""
+    def record_cancellation(self, call: Call, now: float, *, was_late: bool, is_early: bool = False) -> None:
+        """Count a cancelled call against its member, unless that had begun to answer, or is excused.
+
+        `was_late` says that the caller's delay may be the cause, and `is_early` that it left too little time
+        even for a sound member.
+        """
         if call.has_answered or call.has_outcome:
             return
-        if is_excused:
+        if was_late and self.record_delay(call, now):
             self.count_cancellation(call)
         else:
-            self.record_failure(call, CANCELLED, now)
+            self.record_failure(call, CANCELLED_EARLY if is_early else CANCELLED, now)
+
+    def record_delay(self, call: Call, now: float) -> bool:
+        """Note that the caller's delay may have failed a call. Return whether that excuses its member."""
+        rivals = self._roster.rivals_of(call.member, call.where)
+        with self._lock:
+            return call.member.health.record_delay(call, now, rivals)
 
     def record_failure(self, call: Call, failure: Failure, now: float) -> None:
         """Count a call against its member, unless it has another outcome. This runs the call's `where`."""
@@ -147,13 +157,13 @@ class Outcomes:
 
 
 def _advice_for(call: Call, failure: Failure) -> str:
-    if failure is CANCELLED:
+    if failure in (CANCELLED, CANCELLED_EARLY):
         return "check whether its server hangs, or the caller's time limit is too short"
     may_be_unreachable = failure.is_outage and call.status is None
     return "check its server and firewall" if may_be_unreachable else "see its server's log"
 
 
 def _outcome_of(failure: Failure) -> Outcome:
-    if failure is CANCELLED:
+    if failure in (CANCELLED, CANCELLED_EARLY):
         return "cancelled"
     return "outage" if failure.is_outage else "failed"

@@ -2,7 +2,8 @@
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import asynccontextmanager, nullcontext
+from contextlib import asynccontextmanager, nullcontext, suppress
+from itertools import cycle
 from time import sleep
 from types import SimpleNamespace
 
@@ -127,7 +128,7 @@ async def test_no_length_of_turns_moves_a_key(world, backend, step, connect_time
 
 @pytest.mark.long
 @in_both
-@pytest.mark.parametrize(("step", "seconds"), [(0, 2.01), (0.02, 2.5), (0.1, 6), (0.5, 20), (2, 180)])
+@pytest.mark.parametrize(("step", "seconds"), [(0, 2.01), (0.02, 2.5), (0.1, 8), (0.5, 20), (2, 180)])
 @pytest.mark.parametrize("connect_timeout", defer([5, 30], to="extended", keep=[5]))
 @simulated
 async def test_unreachable_owner_is_replaced_however_busy_the_caller_is(
@@ -410,4 +411,141 @@ async def test_pause_of_a_simulated_caller_is_its_own_delay(world, backend):
 
     world.later(1, world.network.pause, "client", busy=True)
     world.later(6, world.network.resume, "client")
+    await world.call(program, backend)
+
+
+class Pooled(Stepwise):
+    """Keeps a connection after each reply. All members but the owner begin with one."""
+
+    def __init__(self, hangs_in=None):
+        super().__init__(hangs_in)
+        self._idle = {OTHER}
+
+    async def handle_async_request(self, request):
+        name = request.extensions["member_id"]
+        if name in self._idle:
+            self._idle.remove(name)
+        else:
+            await self._step(request, "connection.connect_tcp.started", "connect", 7, httpx2.ConnectTimeout)
+        await self._step(request, "http11.send_request_headers.started", "read", 2, httpx2.ReadTimeout)
+        self._idle.add(name)
+        return httpx2.Response(200, text=name)
+
+
+async def call_in_turn(call, count, limit=None):
+    """Return the result of each `call(number)`, or `None` for one that has timed out."""
+    results = [None] * count
+    for number in range(count):
+        with anyio.move_on_after(limit), suppress(TimeoutError):
+            results[number] = await call(number)
+    return results
+
+
+@pytest.mark.long
+@in_both
+@pytest.mark.parametrize("hangs_in", ["connect", "read"])
+@pytest.mark.parametrize(("step", "limit"), [(0.02, 0.3), (0.05, 1), (0.1, 1)])
+@simulated
+async def test_busy_caller_avoids_a_silent_member_while_another_answers(
+    world, backend, hangs_in, step, limit
+):
+    async def program(coordinator):
+        await join_both(coordinator)
+        async with client_of(httpx2, coordinator, transport=Pooled(hangs_in)) as client, computing(step):
+            replies = await call_in_turn(lambda number: client.post("/"), 20, limit)
+            assert replies.count(None) <= 4
+            assert blamed(coordinator) == {OWNER}
+
+    await world.call(program, backend)
+
+
+@pytest.mark.long
+@in_both
+@pytest.mark.parametrize(("seconds", "limit"), [(1, None), (60, 1)])
+@simulated
+async def test_busy_clients_avoid_a_hung_member_while_another_answers(world, backend, seconds, limit):
+    async def request(member):
+        await take_turns(3)
+        if member.name == OWNER:
+            await anyio.sleep_forever()
+        return member.name
+
+    async def program(coordinator):
+        await join_both(coordinator)
+        clients = Clients(coordinator, GROUP, lambda host, port: nullcontext(), OSError, seconds)
+        async with clients, computing(0.1):
+            replies = await call_in_turn(lambda number: clients.call(request), 20, limit)
+            assert replies.count(None) <= 4
+            assert blamed(coordinator) == {OWNER}
+
+    await world.call(program, backend)
+
+
+@pytest.mark.long
+@in_both
+@pytest.mark.parametrize(("hangs_in", "limit", "last"), [(None, 0.325, None), ("read", 1, OTHER)])
+@simulated
+async def test_cancellations_move_keys_only_if_a_sound_owner_would_have_had_time(
+    world, backend, hangs_in, limit, last
+):
+    async def program(coordinator):
+        async def call_owner(number):
+            return (await client.post(f"/?{keys[number]}")).text
+
+        async def call_other():
+            while True:
+                await client.post("/")
+
+        await join_both(coordinator)
+        client = client_of(
+            httpx2,
+            coordinator,
+            transport=Pooled(hangs_in),
+            key=lambda request: request.url.query or None,
+            to=lambda request: None if request.url.query else OTHER,
+        )
+        async with client, computing(0.05), anyio.create_task_group() as tasks:
+            tasks.start_soon(call_other)
+            assert (await call_in_turn(call_owner, 9, limit))[-1] == last
+            tasks.cancel_scope.cancel()
+
+    keys = [key for key in map(str, range(50)) if owner(["a", "b"], key) == OWNER]
+    await world.call(program, backend)
+
+
+@pytest.mark.long
+@in_both
+@simulated
+async def test_delay_that_spoils_calls_to_every_member_counts_against_none(world, backend):
+    async def request(member):
+        if member.name == OWNER or next(is_spoilt):
+            block(2)
+            await anyio.sleep_forever()
+        await anyio.sleep(0.01)
+
+    async def program(coordinator):
+        await join_both(coordinator)
+        async with Clients(coordinator, GROUP, lambda host, port: nullcontext(), OSError, 1) as clients:
+            await call_in_turn(lambda number: clients.call(request), 20)
+            assert blamed(coordinator) == set()
+
+    is_spoilt = cycle([True, False, False])
+    await world.call(program, backend)
+
+
+@pytest.mark.long
+@in_both
+@simulated
+async def test_every_slow_turn_is_measured(world, backend):
+    async def program(coordinator):
+        loop_lag = lag.LoopLag()
+        loop_lag.begin_wait(program)
+        async with computing(0.05):
+            await take_turns(5)
+            for _ in range(20):
+                started = loop_lag.clock()
+                await take_turns(6)
+                assert loop_lag.delay_since(started) == pytest.approx(loop_lag.clock() - started)
+        loop_lag.end_wait(program)
+
     await world.call(program, backend)
