@@ -75,13 +75,14 @@ def is_exception(error: BaseException) -> bool:
 
 
 def is_same_callback(first: object, second: object) -> bool:
-    """Return whether two callbacks are equal, or are the same code with the same captured objects."""
+    """Return whether two callbacks are the same object or method, or differ in neither code nor captures."""
     if isinstance(first, partial) and isinstance(second, partial):
         has_same_arguments = _ids(first.args, first.keywords) == _ids(second.args, second.keywords)
         return has_same_arguments and is_same_callback(first.func, second.func)
     if isinstance(first, FunctionType) and isinstance(second, FunctionType):
         return first.__code__ is second.__code__ and _captured_ids(first) == _captured_ids(second)
-    return first == second
+    # Each access creates a new bound method. Other equal objects, such as two empty lists, may yet differ.
+    return first is second or (inspect.isroutine(first) and first == second)
 
 
 def _captured_ids(function: FunctionType) -> dict[object, int]:

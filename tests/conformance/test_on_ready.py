@@ -162,7 +162,10 @@ def test_blocking_start_refuses_async_functions_while_it_waits():
 async def test_stop_during_the_wait_keeps_the_watches(host):
     async with worker(host, never, list) as w:
         w.coordinator.watch_join_group("g", print)
+    w.coordinator.watch_join_group("g", print)  # which renews the kept watch
     w.coordinator.unwatch_join_group("g", print)
+    with pytest.raises(gg.WatchCallbackNotFound):
+        w.coordinator.unwatch_join_group("g", print)
 
 
 @simulated("asyncio")
