@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -15,7 +16,8 @@ from gossipgroups.errors import GossipError
 from gossipgroups.formatting.rows import Fields
 from gossipgroups.logs import logger
 from gossipgroups.runtime.admin.client import query_each
-from gossipgroups.runtime.admin.listeners import LocalAddress, find_entrances
+from gossipgroups.runtime.admin.holders import lacks_listener
+from gossipgroups.runtime.admin.listeners import Listener, LocalAddress, find_entrances
 from gossipgroups.runtime.admin.server import list_own_sockets, list_served, worker_rows
 from gossipgroups.runtime.admin.socket import list_sockets
 from gossipgroups.runtime.handle import NodeHandle
@@ -24,6 +26,8 @@ NODE_ID_DIGITS = 4
 """The part of a node id that tells apart the coordinators of one process, and the holders of one PID."""
 MAX_ENTRANCES = 16
 """Limit on the listening sockets that a query names, because the local socket limits a query's size."""
+MAX_RETRIES = 2
+"""An exiting worker drops the query that it has accepted, then the one in its backlog, and then refuses."""
 OMISSION_REASONS = ("no reply", "not joined", "no socket")
 
 
@@ -45,21 +49,24 @@ class Workers:
         """Whether another process has ever held a socket through which a scrape may have come."""
         self._strangers: set[Path] = set()
         """The local sockets whose latest answer showed no worker. Their silence is no omission."""
+        self._workers: set[Path] = set()
+        """Those whose latest answer showed a worker. It stays one after its stop has closed its port."""
         self._has_warned = False
 
     def collect(self, handle: NodeHandle, address: LocalAddress | None) -> WorkersReport:
         """Report the workers of the handle's cluster that could have received a connection to `address`.
 
-        A process that does not reply delays this by `REPLY_TIMEOUT`.
+        A process that may be a worker and does not reply delays this by `REPLY_TIMEOUT`.
         """
         report, cluster = WorkersReport(), handle.settings.cluster
-        entrances = _identify_entrances(address)
+        entrances = _select_entrances(address)
         rows: list[Fields] = []
         if entrances:
             # This process is read directly, which needs neither a socket nor a further thread.
-            sockets, own = list_sockets().keys(), list_own_sockets()
-            rows, report.omitted["no reply"] = self._query(sockets - own, cluster, entrances)
-            if sockets.isdisjoint(own):
+            pids, own = list_sockets(), list_own_sockets()
+            others = {path: pid for path, pid in pids.items() if path not in own}
+            rows, report.omitted["no reply"] = self._query(others, cluster, entrances)
+            if own.isdisjoint(pids):
                 report.omitted["no socket"] = self._count_hidden(handle, rows)
         # The other workers report every coordinator of this process, and all scrapes must agree.
         rows += worker_rows({handle, *list_served()} if rows else [handle], cluster)
@@ -70,26 +77,46 @@ class Workers:
                 report.stats[f"{row['pid']}-{row['node_id'][:NODE_ID_DIGITS]}"] = row["stats"]
         return report
 
-    def _query(self, sockets: set[Path], cluster: str, entrances: list[str]) -> tuple[list[Fields], int]:
+    def _query(
+        self, pids: dict[Path, int], cluster: str, entrances: dict[str, Listener]
+    ) -> tuple[list[Fields], int]:
         """Return the rows of the other workers, and the number of processes that may be silent workers."""
-        outcomes = query_each(sockets, {"show": "workers", "cluster": cluster, "listeners": entrances})
+
+        @cache
+        def may_be_worker(path: Path) -> bool:
+            return path in self._workers or not lacks_listener(pids[path], path, entrances.values())
+
+        command = {"show": "workers", "cluster": cluster, "listeners": list(entrances)}
+        outcomes = query_each(pids, command, is_needed=may_be_worker)
+        for _ in range(MAX_RETRIES):
+            dropped = [
+                path
+                for path, outcome in outcomes.items()
+                if isinstance(outcome, ConnectionResetError | BrokenPipeError)
+            ]
+            outcomes |= query_each(dropped, command, is_needed=may_be_worker)
         rows: list[Fields] = []
         silent: set[Path] = set()
-        strangers: set[Path] = set()
+        strangers, known_workers = self._strangers & outcomes.keys(), self._workers & outcomes.keys()
         for path, outcome in outcomes.items():
             if isinstance(outcome, FileNotFoundError | ConnectionRefusedError):
                 continue  # the process has exited
             if isinstance(outcome, OSError):
-                (strangers if path in self._strangers else silent).add(path)
+                if path not in strangers and may_be_worker(path):
+                    silent.add(path)
                 continue
             answer = [] if isinstance(outcome, GossipError) else outcome  # an old release lacks the query
             self.has_seen_others |= bool(answer)
             # A process that holds only some of the sockets may be scraped through a port of its own.
             workers = [row for row in answer if row["holds_all"]]
             rows += workers
-            if not workers:
+            if workers:
+                known_workers.add(path)
+                strangers.discard(path)
+            else:
                 strangers.add(path)
-        self._strangers = strangers
+                known_workers.discard(path)
+        self._strangers, self._workers = strangers, known_workers
         return rows, len(silent)
 
     def _count_hidden(self, handle: NodeHandle, rows: list[Fields]) -> int:
@@ -116,14 +143,21 @@ class Workers:
 def is_another_serving(cluster: str, address: LocalAddress | None) -> bool:
     """Return whether a connection to `address` may also reach a worker whose `Server` is ready.
 
-    A process that does not reply delays this by `REPLY_TIMEOUT`.
+    A process that may be a worker and does not reply delays this by `REPLY_TIMEOUT`.
     """
-    if not (entrances := _identify_entrances(address)):
+    if not (entrances := _select_entrances(address)):
         return False
-    command = {"show": "serving", "cluster": cluster, "listeners": entrances}
-    outcomes = query_each(list_sockets().keys() - list_own_sockets(), command)
+    command = {"show": "serving", "cluster": cluster, "listeners": list(entrances)}
+    pids = list_sockets()
+    outcomes = query_each(
+        pids.keys() - list_own_sockets(),
+        command,
+        is_needed=lambda path: not lacks_listener(pids[path], path, entrances.values()),
+    )
     return any(row["is_serving"] for rows in outcomes.values() if isinstance(rows, list) for row in rows)
 
 
-def _identify_entrances(address: LocalAddress | None) -> list[str]:
-    return sorted({listener.identity for listener in find_entrances(address)})[:MAX_ENTRANCES]
+def _select_entrances(address: LocalAddress | None) -> dict[str, Listener]:
+    """Return the listening sockets that a query names, by their identity."""
+    entrances = {listener.identity: listener for listener in find_entrances(address)}
+    return dict(sorted(entrances.items())[:MAX_ENTRANCES])

@@ -5,7 +5,10 @@ import signal
 import socket
 import subprocess
 import sys
+import time
 from contextlib import ExitStack, contextmanager
+from itertools import chain, repeat
+from pathlib import Path
 
 import pytest
 from fastapi.testclient import TestClient
@@ -13,7 +16,9 @@ from prometheus_client.openmetrics.parser import text_string_to_metric_families 
 from prometheus_client.parser import text_string_to_metric_families as parse_text
 
 import gossipgroups as gg
-from gossipgroups.runtime.admin import listeners
+from gossipgroups.runtime.admin import holders, listeners
+from gossipgroups.runtime.admin.client import REPLY_TIMEOUT
+from gossipgroups.runtime.admin.socket import list_sockets
 from gossipgroups.web import CoordinatorCollector, make_app, workers
 from gossipgroups.web.metrics import EMPTY_STATS, WorkersScrape
 from gossipgroups.web.workers import WorkersReport
@@ -25,6 +30,8 @@ pytestmark = [
     pytest.mark.usefixtures("own_runtime_directory"),
     pytest.mark.skipif(sys.platform == "win32", reason="needs Unix sockets"),
 ]
+
+needs_proc = pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
 
 NODE = """
 import sys, gossipgroups
@@ -131,7 +138,8 @@ def test_workers_are_the_processes_of_the_same_socket_and_cluster(port):
 
 
 @pytest.mark.long
-def test_frozen_process_counts_as_omitted_unless_it_is_known_to_be_no_worker(port):
+def test_frozen_process_counts_as_omitted_unless_it_is_known_to_be_no_worker(port, monkeypatch):
+    monkeypatch.setattr(workers, "lacks_listener", lambda *_: False)  # as without /proc
     with running() as coordinator, node_process(port) as sibling, node_process() as seed:
         client = client_of(coordinator, port)
         wait_for(client, [sibling], {})
@@ -139,6 +147,50 @@ def test_frozen_process_counts_as_omitted_unless_it_is_known_to_be_no_worker(por
             assert omitted_in(scrape(client)) == {"no reply": 1}
             assert omitted_in(scrape(client_of(coordinator, port))) == {"no reply": 2}
         wait_for(client, [sibling], {})
+
+
+def execute(process, code):
+    print(code, file=process.stdin, flush=True)
+    process.stdout.readline()
+
+
+@needs_proc
+@pytest.mark.long
+def test_frozen_process_without_the_socket_is_neither_awaited_nor_counted(port):
+    with running() as coordinator, node_process(url="gossip:///other") as stranger, frozen(stranger):
+        client, durations = client_of(coordinator, port), []
+        for _ in range(20):  # enough to fill its backlog
+            began = time.monotonic()
+            assert omitted_in(scrape(client)) == {}
+            assert not workers.is_another_serving("shop", port.getsockname())
+            durations.append(time.monotonic() - began)
+        assert min(durations[:3]) < REPLY_TIMEOUT
+
+
+@needs_proc
+@pytest.mark.long
+def test_frozen_worker_is_counted_at_the_first_scrape_and_after_it_has_closed_its_socket(port):
+    with running() as coordinator, node_process(port) as sibling:
+        client = client_of(coordinator, port)
+        with frozen(sibling):
+            assert omitted_in(scrape(client)) == {"no reply": 1}
+        wait_for(client, [sibling], {})
+        execute(sibling, f"import os; os.close({port.fileno()})")
+        with frozen(sibling):
+            assert omitted_in(scrape(client)) == {"no reply": 1}
+
+
+@needs_proc
+@pytest.mark.long
+def test_process_lacks_a_listener_only_if_that_is_certain():
+    with socket.create_server(("127.0.0.1", 0), reuse_port=True) as port, node_process() as process:
+        (path,), entrances = list_sockets(), listeners.find_entrances(port.getsockname())
+        assert holders.lacks_listener(process.pid, path, entrances)
+        # The name of a socket from another PID namespace leads to an unrelated process, or to none.
+        assert not holders.lacks_listener(os.getppid(), path, entrances)
+        assert not holders.lacks_listener(2**31, path, entrances)
+        execute(process, f"import socket; own = socket.create_server({port.getsockname()}, reuse_port=True)")
+        assert not holders.lacks_listener(process.pid, path, entrances)
 
 
 @pytest.mark.long
@@ -154,8 +206,15 @@ def test_collector_reports_all_workers_unless_it_has_a_port_of_its_own(port):
         assert workers_in(collector.collect()) == [label_of(coordinator)]
 
 
-def fake_sibling(monkeypatch, outcome):
-    monkeypatch.setattr(workers, "query_each", lambda paths, command: {"sibling.sock": outcome})
+def fake_sibling(monkeypatch, *outcomes):
+    """Add a process whose queries have these outcomes, the last one for ever."""
+    sibling, remaining = Path("sibling.sock"), chain(outcomes, repeat(outcomes[-1]))
+
+    def query_each(paths, command, is_needed):
+        return {sibling: next(remaining)} if sibling in paths else {}
+
+    monkeypatch.setattr(workers, "list_sockets", lambda: list_sockets() | {sibling: os.getpid()})
+    monkeypatch.setattr(workers, "query_each", query_each)
 
 
 def row_of(stats):
@@ -209,6 +268,12 @@ def test_failed_query_is_an_omission_if_the_process_may_be_a_worker(error, omitt
     with running() as coordinator:
         families = scrape(client_of(coordinator, port))
         assert (workers_in(families), omitted_in(families)) == ([label_of(coordinator)], omitted)
+
+
+def test_worker_that_exits_during_a_scrape_is_no_omission(port, monkeypatch):
+    fake_sibling(monkeypatch, ConnectionResetError(), BrokenPipeError(), FileNotFoundError())
+    with running() as coordinator:
+        assert omitted_in(scrape(client_of(coordinator, port))) == {}
 
 
 def test_worker_of_another_release_may_lack_a_counter():

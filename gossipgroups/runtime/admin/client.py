@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 import socket
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import ExitStack
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any
@@ -22,6 +22,8 @@ if TYPE_CHECKING:
 
 REPLY_TIMEOUT = 2.0
 """Seconds without a reply after which a process is considered hung."""
+PROMPT_REPLY_SECONDS = 0.05
+"""Time within which an idle process replies."""
 
 
 def query(path: Path, command: Fields, timeout: float = REPLY_TIMEOUT) -> list[Fields]:
@@ -45,9 +47,16 @@ def query_all(command: Fields, timeout: float = REPLY_TIMEOUT) -> tuple[dict[Pat
 
 
 def query_each(
-    paths: Iterable[Path], command: Fields, timeout: float = REPLY_TIMEOUT
+    paths: Iterable[Path],
+    command: Fields,
+    timeout: float = REPLY_TIMEOUT,
+    *,
+    is_needed: Callable[[Path], bool] = lambda _: True,
 ) -> dict[Path, list[Fields] | OSError | GossipError]:
-    """Return for each socket its rows, or the error that `query` would raise."""
+    """Return for each socket its rows, or the error that `query` would raise.
+
+    A process that does not reply promptly gets the whole timeout only if `is_needed` accepts its socket.
+    """
     outcomes: dict[Path, list[Fields] | OSError | GossipError] = {}
     # Send all requests before reading any reply, so that hung processes time out concurrently.
     with ExitStack() as connections:
@@ -57,16 +66,25 @@ def query_each(
                 pending[path] = connections.enter_context(_send_request(path, command, timeout))
             except OSError as error:
                 outcomes[path] = error
-        deadline = monotonic() + timeout
+        sent_at = monotonic()
         for path, connection in pending.items():
             try:
-                connection.settimeout(max(0.001, deadline - monotonic()))  # 0 would not wait at all
-                connection.recv(1, socket.MSG_PEEK)
+                try:
+                    _wait_for_reply(connection, sent_at + min(timeout, PROMPT_REPLY_SECONDS))
+                except TimeoutError:
+                    if not is_needed(path):
+                        raise
+                    _wait_for_reply(connection, sent_at + timeout)
                 connection.settimeout(timeout)  # it has started replying, so it is not hung
                 outcomes[path] = _read(connection, command)
             except (OSError, GossipError) as error:
                 outcomes[path] = error
     return outcomes
+
+
+def _wait_for_reply(connection: socket.socket, deadline: float) -> None:
+    connection.settimeout(max(0.001, deadline - monotonic()))  # 0 would not wait at all
+    connection.recv(1, socket.MSG_PEEK)
 
 
 def _send_request(path: Path, command: Fields, timeout: float) -> socket.socket:

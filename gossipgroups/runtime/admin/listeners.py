@@ -31,6 +31,7 @@ class Listener(NamedTuple):
     address: LocalAddress
     identity: str
     """Equal in all processes among which the kernel distributes the socket's connections."""
+    inode: int
 
 
 _remembered: dict[Listener, int] = {}
@@ -123,10 +124,12 @@ def _inspect(descriptor: int) -> Listener | None:
     name = sock.getsockname()
     is_unix = sock.family == socket.AF_UNIX
     address: LocalAddress = (os.fsdecode(name), None) if is_unix else (name[0], name[1])
+    inode = os.fstat(descriptor).st_ino
     if not is_unix and sock.getsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT):
-        return Listener(address, f"{name} in network {network_id()}")  # each worker may have bound its own
+        # Each worker may have bound its own.
+        return Listener(address, f"{name} in network {network_id()}", inode)
     # Containers can use one address for different sockets. On macOS, where they cannot, TCP's inodes are 0.
-    return Listener(address, f"{name!r} with inode {os.fstat(descriptor).st_ino}")
+    return Listener(address, f"{name!r} with inode {inode}", inode)
 
 
 def _is_listening(sock: _socket.socket) -> bool:
