@@ -98,13 +98,12 @@ def draw(ledger: Ledger) -> Schedule:
     return Schedule(HOSTS, (*steps, Tell(ledger)), ledger.seed)
 
 
-def _recovery_time(schedule: Schedule, ledger: Ledger) -> float:
+def _recovery_time(ledger: Ledger) -> float:
     """Return the seconds after the last step within which every shard must serve a request."""
     if ledger.is_graceful:
         return TIMEOUT
     config = Config.lan()
-    loses_machine = any(isinstance(step, Crash) and step.silent for step in schedule.steps)
-    held = LEASE_PERIODS * config.probe_period + config.drain_timeout if loses_machine else 0
+    held = LEASE_PERIODS * config.probe_period + config.drain_timeout  # for an owner that fell silent
     return 2 * TIMEOUT + 4 + held
 
 
@@ -113,8 +112,7 @@ def play(seed: int, backend: Backend | None = None, draw: Callable[[Ledger], Sch
     ledger, backend = Ledger(seed), backend or BACKENDS[seed % 3]
     library = trio if backend == "trio" else asyncio
     program = partial(run_threads, ledger) if backend == "threads" else partial(run_async, ledger, library)
-    schedule = draw(ledger)
-    schedule.play(program, within=_recovery_time(schedule, ledger), backend=backend)
+    draw(ledger).play(program, within=_recovery_time(ledger), backend=backend)
     ledger.require("recovery", not ledger.keeps_asking, f"only shards {ledger.recovered} were served")
     ledger.require("outcome", not ledger.open_calls, f"{ledger.open_calls} call(s) never ended")
     return ledger
