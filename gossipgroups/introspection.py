@@ -7,19 +7,12 @@ can run the application's code, and its `repr` must not reach a log.
 from __future__ import annotations
 
 import inspect
-import sys
+from annotationlib import Format
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
-
-_SIGNATURE_OPTIONS: dict[str, Any] = {}
-if sys.version_info >= (3, 14):
-    from annotationlib import Format
-
-    # Annotations may use names that exist only for type checkers, so they must not be evaluated.
-    _SIGNATURE_OPTIONS["annotation_format"] = Format.STRING
 
 
 @dataclass(slots=True)
@@ -52,7 +45,10 @@ def inspect_callable(function: Callable[..., object], *, follow_wrapped: bool = 
     with suppress(Exception):  # many extension functions have no signature
         # Python 3.12 and 3.13 call this attribute, which a proxy may resolve to the function itself.
         if not callable(getattr(_without_partials(function), "__signature__", None)):
-            info.signature = inspect.signature(function, follow_wrapped=follow_wrapped, **_SIGNATURE_OPTIONS)
+            # Annotations may use names that exist only for type checkers, so they must not be evaluated.
+            info.signature = inspect.signature(
+                function, follow_wrapped=follow_wrapped, annotation_format=Format.STRING
+            )
     return info
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from hashlib import blake2b
 from math import log
-from typing import TypeAlias
 from uuid import UUID
 
 from gossipgroups.errors import InvalidValue, shortened
@@ -13,7 +12,7 @@ from gossipgroups.protocol.ids import check_name, encode_name
 
 MAX_WEIGHT = 1e9
 
-OwnedKey: TypeAlias = str | bytes | int | UUID
+type OwnedKey = str | bytes | int | UUID
 
 
 def owner(members: Iterable[str] | Mapping[str, float], key: OwnedKey) -> str | None:

@@ -4,19 +4,9 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from types import GenericAlias
-from typing import TYPE_CHECKING, Any, Generic
+from typing import TYPE_CHECKING, Any
 
 from gossipgroups.errors import Failure
-
-if TYPE_CHECKING:  # `typing` has defaults only from Python 3.13, and type checkers bundle this module
-    from typing_extensions import TypeVar
-
-    State = TypeVar("State", default=Any)
-    ShardKey = TypeVar("ShardKey", default=Any)
-else:
-    from typing import TypeVar
-
-    State, ShardKey = TypeVar("State"), TypeVar("ShardKey")
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,7 +24,7 @@ class Replies:
 
 
 @dataclass(frozen=True, slots=True)
-class Target(Generic[State, ShardKey]):
+class Target[State = Any, ShardKey = Any]:
     """The shard or single job that a request of `ask_owner` is for. It runs on this member.
 
     A handler may declare the types of `state` and `shard_key`, as in `Target[Cart, str]`. Both default to
@@ -69,7 +59,7 @@ class Target(Generic[State, ShardKey]):
 
 
 @dataclass(frozen=True, slots=True)
-class _TargetWithState(Target[State, ShardKey]):
+class _TargetWithState[State, ShardKey](Target[State, ShardKey]):
     """The target of a handler that has waited for the state. Others must not depend on its timing."""
 
     _state: State = field(repr=False, compare=False)

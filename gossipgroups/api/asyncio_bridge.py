@@ -6,13 +6,10 @@ import asyncio
 from collections.abc import Callable
 from contextvars import copy_context
 from functools import partial
-from typing import TypeVar
 
 from gossipgroups.errors import InvalidValue
 from gossipgroups.reactor.futures import Future
 from gossipgroups.reactor.loop import call_soon
-
-T = TypeVar("T")
 
 
 def current_scheduler() -> Callable[[Callable[[], object]], None]:
@@ -33,7 +30,7 @@ def current_scheduler() -> Callable[[Callable[[], object]], None]:
     return call
 
 
-def wakeup_after(future: Future[T], within: float | None = None) -> asyncio.Future[None]:
+def wakeup_after[T](future: Future[T], within: float | None = None) -> asyncio.Future[None]:
     """Return an asyncio future that completes after another thread's future, or after `within` seconds."""
     call, loop = current_scheduler(), asyncio.get_running_loop()
     wakeup: asyncio.Future[None] = loop.create_future()
@@ -51,7 +48,7 @@ def wakeup_after(future: Future[T], within: float | None = None) -> asyncio.Futu
     return wakeup
 
 
-async def result_of(future: Future[T], within: float | None = None) -> T:
+async def result_of[T](future: Future[T], within: float | None = None) -> T:
     """Wait up to `within` seconds for another thread's future. Raises its error, or `TimeoutError`.
 
     Cancelling the wait does not cancel the future.

@@ -10,10 +10,8 @@ import asyncio
 import sys
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Generator
 from contextlib import ExitStack
-from typing import Any, TypeVar
+from typing import Any
 from weakref import WeakSet
-
-T = TypeVar("T")
 
 MIN_REPEAT_INTERVAL = 1.0
 """Seconds between cancellations of one task, however short `Config.drain_timeout` is."""
@@ -126,7 +124,7 @@ class Shield(ExitStack):
 
     _cancellation: asyncio.CancelledError | None = None
 
-    async def wait(self, function: Callable[[], Awaitable[T]]) -> T:
+    async def wait[T](self, function: Callable[[], Awaitable[T]]) -> T:
         """Await `function()`, and call it again after each cancellation. It must end in bounded time."""
         while True:
             try:

@@ -103,7 +103,7 @@ def _load_getsig() -> Callable[[int], int | None]:
         import ctypes  # noqa: PLC0415 - some builds of Python lack it
 
         return ctypes.PYFUNCTYPE(ctypes.c_void_p, ctypes.c_int)(("PyOS_getsig", ctypes.pythonapi))
-    except (ImportError, AttributeError):
+    except ImportError, AttributeError:
         return lambda number: None
 
 

@@ -112,7 +112,7 @@ class OpenRequest:
             return True
         try:
             call = json.loads(self._start_of_body)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return False
         return isinstance(call, dict) and call.get("method") in A2A_METHODS
 

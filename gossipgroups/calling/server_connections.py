@@ -106,7 +106,7 @@ def _unacknowledged_bytes(transport_socket: Any) -> int:
 
     try:
         return int.from_bytes(ioctl(transport_socket.fileno(), TIOCOUTQ, bytes(4)), sys.byteorder)
-    except (OSError, ValueError):  # a sandbox refuses the call, or the socket is closed
+    except OSError, ValueError:  # a sandbox refuses the call, or the socket is closed
         return 0
 
 

@@ -10,7 +10,6 @@ import sys
 from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from ipaddress import ip_address
-from typing import TypeAlias
 
 import trio
 
@@ -28,7 +27,7 @@ from gossipgroups.protocol.quorum.absent import AbsentNode
 from gossipgroups.protocol.registers import NodeRegister
 from gossipgroups.protocol.status import Status
 
-Named: TypeAlias = AbsentNode | NodeRegister
+type Named = AbsentNode | NodeRegister
 
 
 async def forget(names: Sequence[str], connection: Connection, selector: str | None) -> int:

@@ -60,7 +60,7 @@ def decode_untrusted(content: bytes) -> Entry | None:
         ip = ipaddress.ip_address(host)
         cluster = check_name("cluster", fields["cluster"])
         node_id = bytes.fromhex(fields["node"])
-    except (ValueError, RecursionError, GossipError):
+    except ValueError, RecursionError, GossipError:
         return None
     if fields["version"] != _VERSION or not 0 < fields["pid"] < 1 << 31 or len(node_id) != NODE_ID_BYTES:
         return None

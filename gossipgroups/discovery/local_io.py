@@ -8,11 +8,8 @@ in `threads`.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar
 
 import trio
-
-T = TypeVar("T")
 
 MAX_THREADS = 40
 """Per trio run, including abandoned threads, which a hung disk would accumulate. Further calls wait."""
@@ -20,7 +17,7 @@ MAX_THREADS = 40
 _limiter: trio.lowlevel.RunVar[trio.CapacityLimiter] = trio.lowlevel.RunVar("gossipgroups.local_io")
 
 
-async def run_local_io(function: Callable[..., T], *args: object) -> T:
+async def run_local_io[T](function: Callable[..., T], *args: object) -> T:
     """Call `function` in a thread, which is abandoned on cancellation.
 
     Raises `RuntimeError` if no thread can be started.

@@ -9,7 +9,7 @@ from __future__ import annotations
 import ipaddress
 import threading
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import trio
 
@@ -25,7 +25,6 @@ from gossipgroups.protocol.ids import Address
 if TYPE_CHECKING:
     from zeroconf import ServiceBrowser, ServiceInfo, Zeroconf
 
-T = TypeVar("T")
 
 FIRST_BROWSE_TIMEOUT = 1.0
 """How long the first lookup waits for a reply. Peers normally reply within a fraction of a second."""
@@ -93,7 +92,7 @@ class Neighbours:
         """Return the name of the service, for messages."""
         return (self._service.rstrip("."),)
 
-    async def _in_thread(self, work: Callable[[], T]) -> T:
+    async def _in_thread[T](self, work: Callable[[], T]) -> T:
         """Run `work` in a thread. Raises `OSError` for socket and zeroconf errors."""
 
         def run() -> T:

@@ -9,11 +9,8 @@ from __future__ import annotations
 import os
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TypeVar
 
 import trio
-
-T = TypeVar("T")
 
 MAX_ACTIVE_CALLS = 64
 """Limit on awaited calls per trio run. Further calls wait."""
@@ -41,7 +38,7 @@ if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_running.clear)
 
 
-async def run_in_thread(function: Callable[[], T], *, key: object) -> T:
+async def run_in_thread[T](function: Callable[[], T], *, key: object) -> T:
     """Call `function` in a thread, which is abandoned on cancellation. Retries must use an equal `key`.
 
     Raises `TooManyHungCalls`, or another `RuntimeError` if no thread can be started.

@@ -80,7 +80,7 @@ class Key:
             return PLAIN
         try:
             secret = base64.b64decode(text.strip().encode("ascii"), validate=True)
-        except (ValueError, binascii.Error, AttributeError):
+        except ValueError, binascii.Error, AttributeError:
             # Not chained: the cause would show the text in a traceback.
             raise InvalidValue(
                 "a key must be 32 bytes in base64; generate one with gossipgroups keygen"

@@ -6,7 +6,7 @@ from bisect import bisect_left
 from collections import Counter
 from dataclasses import dataclass, field
 from math import inf
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from gossipgroups.protocol.ids import Address
 
@@ -33,7 +33,7 @@ ANSWER_OUTCOMES = ("answered", "error", "no handler", "busy", "gone")
 ASK_OUTCOMES = (*ANSWER_OUTCOMES, "timeout", "unsupported")
 """All possible keys of `Stats.asks`."""
 
-NodeOnHost: TypeAlias = tuple[str, str]
+type NodeOnHost = tuple[str, str]
 """A node's name, and the address of its host."""
 
 

@@ -7,7 +7,7 @@ from collections import OrderedDict, deque
 from collections.abc import Callable
 from functools import partial
 from types import TracebackType
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import trio
 
@@ -17,10 +17,8 @@ from gossipgroups.introspection import name_of
 from gossipgroups.logs import logger, report_error
 from gossipgroups.reactor.loop import call_in
 
-T = TypeVar("T")
 
-
-class Future(Generic[T]):
+class Future[T]:
     """A future that any thread may complete, wait for or poll.
 
     Unlike `concurrent.futures.Future`, it never holds a lock while Python code runs. Otherwise a signal
@@ -106,7 +104,7 @@ class Future(Generic[T]):
                 logger.exception("completion callback %(callback)s failed", callback=name_of(callback))
 
 
-async def wait_for(future: Future[T]) -> T:
+async def wait_for[T](future: Future[T]) -> T:
     """Wait for a future in a trio task. Cancelling the wait does not cancel the future."""
     token = trio.lowlevel.current_trio_token()
     done = trio.Event()

@@ -29,7 +29,7 @@ def own_anyio_workers() -> Patches:
 def _patches() -> Patches:
     try:
         pool_class = import_module("anyio._backends._asyncio").WorkerThreadPool
-    except (ImportError, AttributeError):
+    except ImportError, AttributeError:
         return Patches({})
     return Patches({(pool_class, "submit"): _wrap_submit} if hasattr(pool_class, "submit") else {})
 

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from contextlib import suppress
 from contextvars import ContextVar, copy_context
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import trio
 
@@ -22,8 +22,6 @@ from gossipgroups.testing.virtual_loop import STOP_GRACE, Killed, VirtualLoop
 from gossipgroups.transport.network import current_network, in_asyncio
 
 __tracebackhide__ = True  # pytest shows the program's and the check's frames
-
-T = TypeVar("T")
 
 
 class Process:
@@ -65,7 +63,7 @@ class Process:
         self._suspension: Suspension | None = None
         self._kill: ForcedCancellation | None = None
 
-    async def run(self, main: Callable[[], Awaitable[T]], on_cancel: Callable[[], None]) -> T | None:
+    async def run[T](self, main: Callable[[], Awaitable[T]], on_cancel: Callable[[], None]) -> T | None:
         """Run the program, and return its result, or `None` after a crash or a clean `sys.exit`.
 
         `on_cancel` is called if the caller is cancelled while the process is paused.

@@ -125,7 +125,7 @@ def _state_of(thread: threading.Thread) -> list[bytes]:
     """Return a thread's scheduling state and its numbers of context switches, or nothing if it has ended."""
     try:
         status = (TASKS / f"{thread.native_id}/status").read_bytes()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return []
     return re.findall(rb"(?:\nState|switches):\s+(\w+)", status)
 

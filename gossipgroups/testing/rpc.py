@@ -10,7 +10,7 @@ import errno
 import inspect
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any, TypeVar, overload
+from typing import Any, overload
 
 import trio
 
@@ -26,13 +26,11 @@ from gossipgroups.testing.threads.program import ThreadedProgram
 from gossipgroups.testing.threads.turns import here
 from gossipgroups.transport.network import current_network, in_asyncio
 
-T = TypeVar("T")
-
 
 @overload
-async def call(host: str, function: Callable[..., Awaitable[T]], /, *args: Any, **kwargs: Any) -> T: ...
+async def call[T](host: str, function: Callable[..., Awaitable[T]], /, *args: Any, **kwargs: Any) -> T: ...
 @overload
-async def call(host: str, function: Callable[..., T], /, *args: Any, **kwargs: Any) -> T: ...
+async def call[T](host: str, function: Callable[..., T], /, *args: Any, **kwargs: Any) -> T: ...
 async def call(host: str, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
     """Run a function in the program on another host, and return its result or raise its exception.
 
@@ -90,7 +88,7 @@ async def call(host: str, function: Callable[..., Any], /, *args: Any, **kwargs:
     return exchange.outcome.result()
 
 
-def call_blocking(host: str, function: Callable[..., T], /, *args: Any, **kwargs: Any) -> T:
+def call_blocking[T](host: str, function: Callable[..., T], /, *args: Any, **kwargs: Any) -> T:
     """Like `call`, but for a blocking program: run `function(*args, **kwargs)` on `host`, and wait for it.
 
     If the program on that host is a blocking one too, the function runs in a new thread there.

@@ -81,9 +81,7 @@ class Worker:
         return self._connection.poll()  # either a request to stop or the end of the stream
 
     @pytest.hookimpl(wrapper=True, tryfirst=True)
-    def pytest_load_initial_conftests(
-        self, early_config: pytest.Config, args: list[str]
-    ) -> Generator[None, None, None]:
+    def pytest_load_initial_conftests(self, early_config: pytest.Config, args: list[str]) -> Generator[None]:
         """Turn off pytest-xdist and pytest-cov, which a project's `addopts` often enable."""
         if hasattr(early_config.known_args_namespace, "numprocesses"):
             args.append("--numprocesses=0")
@@ -189,7 +187,7 @@ class Worker:
         played.latest = None
         try:
             yield
-        except (HypothesisException, unittest.SkipTest):
+        except HypothesisException, unittest.SkipTest:
             raise
         except (Exception, SystemExit, pytest.fail.Exception) as error:
             # Kept in case the search ends before hypothesis reports the failure.
@@ -220,7 +218,7 @@ class Worker:
         return report
 
     @pytest.hookimpl(wrapper=True)
-    def pytest_exception_interact(self) -> Generator[None, None, None]:
+    def pytest_exception_interact(self) -> Generator[None]:
         """Restart the watchdog, which pytest cancels after a failure."""
         yield
         self._reset_watchdog()

@@ -17,7 +17,7 @@ from collections.abc import Callable, Generator, Iterator, Sequence
 from concurrent.futures import BrokenExecutor, Executor, Future, ProcessPoolExecutor
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import SplitResult, urlsplit
 
 import click
@@ -30,10 +30,6 @@ from rich.progress import (
     TimeElapsedColumn,
     TimeRemainingColumn,
 )
-
-Case = TypeVar("Case")
-Result = TypeVar("Result")
-Command = TypeVar("Command", bound=Callable[..., Any])
 
 AHEAD = 4
 """Cases submitted in advance per worker."""
@@ -77,7 +73,7 @@ class Where:
             yield None, 1
 
 
-def options(command: Command) -> Command:
+def options[Command: Callable[..., Any]](command: Command) -> Command:
     """Add `--jobs` and `--dask` to a click command, which receives them as `where`."""
 
     @click.option(
@@ -101,9 +97,9 @@ def options(command: Command) -> Command:
     return wrapped  # type: ignore[return-value]
 
 
-def sweep(
+def sweep[Case, Result](
     function: Callable[[Case], Result], cases: Sequence[Case], where: Where = Where(), *, label: str = ""
-) -> Generator[Result, None, None]:
+) -> Generator[Result]:
     """Yield the result of a picklable function for each case, in order.
 
     A `label` enables a progress bar on stderr. Raises `CaseFailed` if a case fails. If you stop iterating
@@ -116,18 +112,18 @@ def sweep(
             yield result
 
 
-def sweep_on(
+def sweep_on[Case, Result](
     pool: Executor, function: Callable[[Case], Result], cases: Sequence[Case]
-) -> Generator[Result, None, None]:
+) -> Generator[Result]:
     """Run a sweep on the caller's executor. See `sweep`."""
     yield from _results(function, cases, nullcontext((pool, os.cpu_count() or 1)))
 
 
-def _results(
+def _results[Case, Result](
     function: Callable[[Case], Result],
     cases: Sequence[Case],
     executor: AbstractContextManager[tuple[Executor | None, int]],
-) -> Generator[Result, None, None]:
+) -> Generator[Result]:
     pending: deque[tuple[Case, Future[Result]]] = deque()
     try:
         with executor as (pool, workers):
@@ -148,7 +144,7 @@ def _results(
             future.cancel()
 
 
-def _result(case: Case, get: Callable[[], Result]) -> Result:
+def _result[Case, Result](case: Case, get: Callable[[], Result]) -> Result:
     try:
         return get()
     except Exception as error:

@@ -20,7 +20,7 @@ from heapq import heappop, heappush
 from itertools import chain, count
 from math import inf
 from operator import is_
-from typing import Any, NoReturn, TypeVar, TypeVarTuple
+from typing import Any, NoReturn, TypeVarTuple
 from weakref import WeakKeyDictionary
 
 import sniffio  # a dependency of trio
@@ -29,7 +29,6 @@ import trio
 from gossipgroups.logs import error_hook, logger
 from gossipgroups.testing.real_threads import RealThreads
 
-T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 
 STOP_GRACE = 660.0
@@ -117,7 +116,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
         self._dropped: deque[AsyncGenerator[Any, Any]] = deque()
         """Unfinished generators that the program no longer references."""
 
-    async def run(self, main: Coroutine[Any, Any, T]) -> T:
+    async def run[T](self, main: Coroutine[Any, Any, T]) -> T:
         """Run a program as `asyncio.run` does.
 
         trio's cancellation calls the program's SIGTERM handler or, without one, acts like Ctrl-C.
@@ -150,7 +149,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
             finally:
                 self._unwind()
 
-    def run_in_executor(self, executor: Any, func: Callable[..., T], *args: Any) -> asyncio.Future[T]:  # type: ignore[override]
+    def run_in_executor[T](self, executor: Any, func: Callable[..., T], *args: Any) -> asyncio.Future[T]:  # type: ignore[override]
         """Call a function in a real thread, for which the simulation waits."""
         with nullcontext(executor) if executor else _one_thread() as pool:
             return asyncio.wrap_future(pool.submit(func, *args), loop=self)

@@ -107,7 +107,7 @@ class Election:
     def _is_candidate(self, group: str) -> bool:
         try:
             info = self._coordinator.get_member_info(PREFIX + group, self._coordinator.member_id).get()
-        except (GroupNotCreated, MemberNotJoined):
+        except GroupNotCreated, MemberNotJoined:
             return False
         return info.node_id == self._coordinator.node.node_id
 

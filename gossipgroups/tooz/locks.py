@@ -10,15 +10,12 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from functools import partial
-from typing import TypeVar
 from urllib.parse import unquote, unquote_plus
 
 import tooz
 from tooz import coordination
 
 from gossipgroups.green_threads import SIGNAL_INTERVAL
-
-T = TypeVar("T")
 
 _HOST = r"(\[[\w:.%]+\]|[\w.%-]*)(:\d+)?"
 _URL = re.compile(rf"file:///.*|[\w+.-]+://((?P<login>[^/?#\[\]]*)@)?{_HOST}(,{_HOST})*([/?][^@#]*)?")
@@ -63,7 +60,7 @@ class LockProvider:
             self.driver = self._create()  # the old one would refuse the next start
             raise
 
-    def _call(self, action: str, function: Callable[[], T]) -> T:
+    def _call[T](self, action: str, function: Callable[[], T]) -> T:
         try:
             return function()
         except Exception as error:

@@ -42,7 +42,7 @@ class WatchingPartitioner(partitioner.Partitioner):
     def _on_member_join(self, event: coordination.MemberJoinedGroup) -> None:
         try:
             capabilities = self._coord.get_member_capabilities(self.group_id, event.member_id).get()
-        except (coordination.MemberNotJoined, coordination.GroupNotCreated):
+        except coordination.MemberNotJoined, coordination.GroupNotCreated:
             return  # the member already left; its leave event follows
         self._set_weight(event.member_id, capabilities)
 

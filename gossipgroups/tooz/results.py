@@ -8,7 +8,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import tooz
 from tooz import coordination
@@ -32,14 +32,12 @@ from gossipgroups.runtime.calls import Operation
 CONVERGENCE_SECONDS = 1.0
 """Maximum wait for convergence in `run_watchers` and elections. Slower changes are left to a later call."""
 
-T = TypeVar("T")
-V = TypeVar("V")
 
 if TYPE_CHECKING:
     _AsyncResult = coordination.CoordAsyncResult
 else:
 
-    class _AsyncResult(coordination.CoordAsyncResult, Generic[T]):
+    class _AsyncResult[T](coordination.CoordAsyncResult):
         """Generic subclass of CoordAsyncResult, which is not subscriptable in older versions of tooz."""
 
 
@@ -99,10 +97,10 @@ def seconds_until(moment: float) -> float:
     return max(0.0, moment - time.monotonic())
 
 
-class Result(_AsyncResult[T]):
+class Result[T](_AsyncResult[T]):
     """Adapts a `Request` to tooz, applying `convert` to its value."""
 
-    def __init__(self, request: Request[V], convert: Callable[[V], T]) -> None:
+    def __init__[V](self, request: Request[V], convert: Callable[[V], T]) -> None:
         self._request = request
         self._convert = convert
 

@@ -3,13 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar
 
 import anyio
 import anyio.lowlevel
 import anyio.to_thread
-
-T = TypeVar("T")
 
 MAX_THREADS = 4
 """Per event loop. Further requests wait."""
@@ -17,7 +14,7 @@ MAX_THREADS = 4
 _limiter: anyio.lowlevel.RunVar[anyio.CapacityLimiter] = anyio.lowlevel.RunVar("gossipgroups.web.threads")
 
 
-async def run_in_thread(function: Callable[[], T]) -> T:
+async def run_in_thread[T](function: Callable[[], T]) -> T:
     """Call a function without blocking the host's event loop.
 
     Starlette runs synchronous handlers in anyio's default pool. A database outage fills that pool, and that

@@ -7,7 +7,6 @@ import signal
 import subprocess
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TypeVar
 
 import click
 import trio
@@ -25,8 +24,6 @@ require("uvicorn")
 from sims.calling import cost, faults, haproxy, sealing  # noqa: E402
 from sims.processes.cluster import WorkerFailed  # noqa: E402
 from sims.processes.namespaces import unavailable_reason  # noqa: E402
-
-T = TypeVar("T")
 
 HELP = """Measure the CPU time that the transports and the seal add, and count failed requests beside HAProxy.
 
@@ -94,7 +91,7 @@ def main(  # noqa: PLR0913
         raise click.ClickException(f"benchmark aborted: {first_exception(errors)}") from None
 
 
-async def _until_signal(measure: Callable[[], Awaitable[T]]) -> T:
+async def _until_signal[T](measure: Callable[[], Awaitable[T]]) -> T:
     """Treat SIGTERM and SIGHUP like Ctrl-C, so that the processes and the namespaces are removed."""
 
     async def interrupt_on_signal() -> None:

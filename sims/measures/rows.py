@@ -3,11 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import TypeVar
 
 from gossipgroups.simulator.tables import Cell
-
-Row = TypeVar("Row", bound=Mapping[str, Cell])
 
 
 def number(row: Mapping[str, Cell], column: str) -> float:
@@ -23,7 +20,7 @@ def numbers(rows: Iterable[Mapping[str, Cell]], column: str) -> list[float]:
     return [number(row, column) for row in rows if row[column] is not None]
 
 
-def grouped(rows: Iterable[Row], *columns: str) -> dict[tuple[Cell, ...], list[Row]]:
+def grouped[Row: Mapping[str, Cell]](rows: Iterable[Row], *columns: str) -> dict[tuple[Cell, ...], list[Row]]:
     """Group rows by their values in these columns. Groups and rows keep their order."""
     groups: dict[tuple[Cell, ...], list[Row]] = {}
     for row in rows:

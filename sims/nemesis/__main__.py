@@ -11,7 +11,7 @@ import tempfile
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import NoReturn, TypeVar
+from typing import NoReturn
 
 import click
 import trio
@@ -30,7 +30,6 @@ from sims.scorecard.archive import CommitUnavailable, extract
 from sims.scripts.catalogue import announce
 from sims.scripts.command import LongCommand, resume_advice
 
-Item = TypeVar("Item")
 STAGGER = 3.0
 """Seconds between the starts of concurrent histories, because a start costs the most CPU time."""
 FAILED, INCONCLUSIVE = 1, 3
@@ -165,7 +164,7 @@ def plant(*, checks: tuple[str, ...], jobs: int, output: Path, keep: bool) -> No
     _exit(outcomes, failure=Outcome.HOLDS)
 
 
-def _play_all(
+def _play_all[Item](
     play: Callable[[Item], Awaitable[None]],
     items: Collection[Item],
     jobs: int,

@@ -10,15 +10,13 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from math import inf
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import trio
 from trio.testing import MockClock
 
 from gossipgroups import Config, Coordinator, SeedsUnreachable, open_coordinator, run_in_one, run_shards
 from gossipgroups.testing import Line, SimulatedNetwork
-
-T = TypeVar("T")
 
 GROUP = "workers"
 SHARDS = 12
@@ -199,7 +197,7 @@ def named(prefix: str, count: int) -> list[str]:
     return [f"{prefix}{number}" for number in range(count)]
 
 
-def play(
+def play[T](
     scene: Callable[[Fleet], Awaitable[T]],
     hosts: Sequence[str],
     seeds: Sequence[str] | None = None,

@@ -57,6 +57,6 @@ def find(peers: tuple[str, ...], kinship_python: str) -> tuple[list[System], dic
 def _first_line(*command: str) -> str | None:
     try:
         done = subprocess.run(command, capture_output=True, text=True, check=True, timeout=VERSION_TIMEOUT)
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return None
     return done.stdout.partition("\n")[0]

@@ -87,7 +87,7 @@ class WorkerProcess:
                 reply = await answers.receive()
         except trio.TooSlowError:
             raise WorkerFailed(f"{action}: no reply from the worker within {within:g} s") from None
-        except (trio.EndOfChannel, trio.BrokenResourceError, trio.ClosedResourceError):
+        except trio.EndOfChannel, trio.BrokenResourceError, trio.ClosedResourceError:
             raise WorkerFailed(f"{action}: the worker exited") from None
         finally:
             self._replies.pop(number, None)

@@ -1,7 +1,6 @@
 """How `ManagedTask` and `Shield` deal with asyncio's cancellation, in virtual time."""
 
 import asyncio
-import sys
 from contextlib import closing, suppress
 from functools import wraps
 
@@ -91,8 +90,6 @@ async def clean_up_slowly():
     finally:
         for _ in range(100):
             with suppress(TimeoutError):
-                if sys.version_info < (3, 11, 3):  # its `timeout` raises CancelledError in a cancelled task
-                    await asyncio.wait_for(asyncio.sleep(2), 1)
                 async with asyncio.timeout(1):  # the cleanup's own cancellations must not confuse it
                     await asyncio.sleep(2)
 

@@ -432,9 +432,7 @@ class Polled(Threads):
             self._local.may_poll = True
 
 
-HOSTS = [Trio, TrioWithoutThread, Asyncio, AnyioOnAsyncio, AnyioOnTrio, Threads, Polled]
-if sys.version_info >= (3, 12):
-    HOSTS.append(EagerTasks)
+HOSTS = [Trio, TrioWithoutThread, Asyncio, AnyioOnAsyncio, AnyioOnTrio, Threads, Polled, EagerTasks]
 if sys.platform != "win32" and sys.implementation.name == "cpython":  # as in the `test` extra
     HOSTS.append(Uvloop)
 QUICK_HOSTS = (Trio, Asyncio, Threads)

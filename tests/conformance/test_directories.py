@@ -105,7 +105,7 @@ def read(coordinator):
     try:
         members = coordinator.get_members_with_capabilities("g")
         return members if isinstance(members, dict) else members.get(0)
-    except (gg.GroupNotCreated, gg.CoordinatorClosed):
+    except gg.GroupNotCreated, gg.CoordinatorClosed:
         return {}
 
 

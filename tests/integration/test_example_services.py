@@ -23,7 +23,7 @@ def is_running(group: int) -> bool:
     """Return whether any process in a process group is running."""
     try:
         os.killpg(group, 0)
-    except (ProcessLookupError, PermissionError):  # macOS refuses to signal zombies
+    except ProcessLookupError, PermissionError:  # macOS refuses to signal zombies
         return False
     return True
 

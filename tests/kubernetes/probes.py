@@ -37,7 +37,7 @@ class Probe:
         """Return whether the server still takes requests, whatever their status."""
         try:
             _client.get(self._url, timeout=self._spec["timeoutSeconds"])
-        except (httpx.RemoteProtocolError, httpx.ReadError):
+        except httpx.RemoteProtocolError, httpx.ReadError:
             pass  # one of uvicorn's processes can accept a connection as it stops, while the others serve on
         except httpx.HTTPError:
             return False

@@ -11,11 +11,10 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from subprocess import PIPE, Popen, run
-from typing import IO, Any, TypeVar
+from typing import IO, Any
 
 from tests.support.waiting import LIMIT, wait_until
 
-T = TypeVar("T")
 CAPTURED = {"stdout": PIPE, "stderr": PIPE, "encoding": "utf-8"}
 
 
@@ -69,7 +68,7 @@ class Output:
         """Return the events of these kinds that have these fields."""
         return [record for record in self.records(**fields) if record.get("event") in kinds]
 
-    def _wait_for(self, find: Callable[[], list[T]], what: object) -> T:
+    def _wait_for[T](self, find: Callable[[], list[T]], what: object) -> T:
         """Wait until `find` returns something, and return its first item. Fails when the stream ends."""
         wait_until(lambda: find() or not self._reader.is_alive(), lambda: f"no {what} from {self}")
         found = find()

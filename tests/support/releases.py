@@ -122,7 +122,7 @@ class Launcher:
             with theirs:
                 socket.send_fds(self._socket, [b"+"], [theirs.fileno()])
             return int(self._socket.recv(20)), ours
-        except (OSError, ValueError):
+        except OSError, ValueError:
             ours.close()
             raise AssertionError(
                 f"release {self._release.name} failed to start; see standard error"

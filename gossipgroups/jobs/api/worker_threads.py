@@ -6,7 +6,7 @@ import threading
 from collections.abc import Callable
 from contextvars import copy_context
 from functools import partial
-from typing import ParamSpec, TypeVar, cast
+from typing import cast
 
 import trio
 
@@ -14,11 +14,8 @@ from gossipgroups.errors import InvalidValue
 from gossipgroups.introspection import inspect_callable
 from gossipgroups.transport.network import in_asyncio
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
-
-async def to_thread_and_wait(function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+async def to_thread_and_wait[**P, T](function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
     """Call `function(*args, **kwargs)` in a worker thread, with the caller's context variables.
 
     Once the function has begun, a cancellation takes effect only when it has ended. `asyncio.to_thread` would

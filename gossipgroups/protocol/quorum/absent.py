@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass
 from math import inf
-from typing import TypeAlias
 from zlib import crc32
 
 from gossipgroups.protocol.ids import Address, NodeId, decode_name, encode_name, pack_address, unpack_address
@@ -19,7 +18,7 @@ from gossipgroups.protocol.wire.messages import (
     encode_time,
 )
 
-Tags: TypeAlias = frozenset[bytes]
+type Tags = frozenset[bytes]
 """Hashes of group ids, which are shorter on the wire."""
 
 ANY_JOB = bytes(TAG_BYTES)

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from math import inf
 from types import MappingProxyType
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from gossipgroups.protocol.ids import Address, NodeId
 
-ClaimRecords: TypeAlias = Mapping[str, bytes]
+type ClaimRecords = Mapping[str, bytes]
 """A node's encoded claims, by job id."""
 
 

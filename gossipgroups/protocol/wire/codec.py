@@ -104,7 +104,7 @@ def unpack_payload(payload_untrusted: bytes) -> list[Section]:
         )
         if pack(values) != payload_untrusted:
             raise BadPacket("not canonical")
-    except (ValueError, TypeError, OverflowError, msgpack.UnpackException):
+    except ValueError, TypeError, OverflowError, msgpack.UnpackException:
         raise BadPacket("encoding") from None
     if type(values) is not list or len(values) > MAX_SECTIONS:
         raise BadPacket("shape")

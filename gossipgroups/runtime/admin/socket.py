@@ -128,7 +128,7 @@ class LocalSocket:
         try:
             if not stat.S_ISSOCK(os.lstat(path).st_mode):
                 return False
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return False
         except OSError:
             return True  # a process that has dropped its privileges cannot see the file, but still serves it

@@ -72,7 +72,7 @@ class Listener:
     def _accept(self) -> None:
         try:
             sock, source = self._socket.accept()
-        except (BlockingIOError, ConnectionError):  # the peer already disconnected
+        except BlockingIOError, ConnectionError:  # the peer already disconnected
             return
         except OSError:  # probably out of descriptors; pause so that the loop does not spin
             self._is_paused = True

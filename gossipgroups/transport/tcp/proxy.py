@@ -66,7 +66,7 @@ def lacks_mark(connection: socket.socket) -> bool:
     """Return whether an open connection's handshake is known to have had no mark."""
     try:
         return connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG) > MARK
-    except (AttributeError, OSError):  # this platform does not report the size
+    except AttributeError, OSError:  # this platform does not report the size
         return False
 
 
@@ -95,7 +95,7 @@ def _passive_opens() -> bytes | None:
         with open("/proc/net/snmp", "rb") as counters:
             names, values = (line.split() for line in counters if line.startswith(b"Tcp:"))
         return values[names.index(b"PassiveOpens")]
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
 
 

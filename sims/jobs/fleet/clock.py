@@ -10,15 +10,14 @@ from collections.abc import Callable
 from contextvars import ContextVar
 from math import inf, nextafter
 from types import SimpleNamespace
-from typing import Any, TypeVar
+from typing import Any
 
 import trio
 
-T = TypeVar("T")
 is_on_machine = ContextVar("is_on_machine", default=False)
 
 
-def with_clock(function: Callable[..., T], *, of_machine: bool) -> Callable[..., T]:
+def with_clock[T](function: Callable[..., T], *, of_machine: bool) -> Callable[..., T]:
     """Return a function that calls `function` with the machine's clock or with the true one."""
 
     def call(*arguments: Any) -> T:

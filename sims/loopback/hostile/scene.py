@@ -109,7 +109,7 @@ class TcpClient(Source):
                     self.sent_bytes += sock.send(payload)
                     payload = b""  # noqa: PLW2901
                 reply = sock.recv(65_535)
-            except (BlockingIOError, InterruptedError):  # idle or still connecting
+            except BlockingIOError, InterruptedError:  # idle or still connecting
                 self._calls.append((sock, payload))
                 continue
             except OSError:
