@@ -1,4 +1,4 @@
-"""Generates the table and the list of `Config` fields in docs/configuration.md, for `tests.samples`."""
+"""Generates the tables and the lists of `Config` fields in docs/configuration.md, for `tests.samples`."""
 
 from __future__ import annotations
 
@@ -24,6 +24,17 @@ LINKS = {
     "return_timeout": "calling.md#short-outages",
 }
 """The sections that explain a field further."""
+FOR_EXPERIMENTS = (
+    "awareness_limit",
+    "suspicion_max_factor",
+    "fanout",
+    "retransmit_multiplier",
+    "settle_together",
+    "repair_rate",
+    "join_retry",
+    "stall_tolerance",
+)
+"""The fields that no guide tells a user how to choose. They have the second table."""
 
 
 def descriptions() -> dict[str, str]:
@@ -36,26 +47,28 @@ def descriptions() -> dict[str, str]:
     }
 
 
-def table() -> str:
+def table(names: list[str]) -> str:
     """Return the presets' values in Markdown."""
     rows = [["field", *(f"`{preset}`" for preset in PRESETS)]]
-    for name in (field.name for field in fields(Config)):
+    for name in names:
         values = (getattr(getattr(Config, preset)(), name) for preset in PRESETS)
         rows.append([f"`{name}`", *(FOREVER if value is None else f"{value:,g}" for value in values)])
     header, *lines = (f"| {' | '.join(row)} |\n" for row in rows)
     return "".join([header, f"|---|{'--:|' * len(PRESETS)}\n", *lines])
 
 
-def meanings() -> str:
+def meanings(names: list[str]) -> str:
     """Return a wrapped list in Markdown. Raises `KeyError` for a field without a docstring."""
     described, lines = descriptions(), []
-    for name in (field.name for field in fields(Config)):
+    for name in names:
         label = f"[`{name}`]({LINKS[name]})" if name in LINKS else f"`{name}`"
         lines += filled(f"**{label}:** {described[name]}", "- ")
     return "".join(f"{line}\n" for line in lines)
 
 
 def updated(page: str) -> str:
-    """Return the page with a current table and list."""
-    before, after = re.split(r"^\| field \|.*\n(?:\|.*\n)+\n(?:[- ] .*\n)+", page, flags=re.M)
-    return f"{before}{table()}\n{meanings()}{after}"
+    """Return the page with current tables and lists."""
+    before, between, after = re.split(r"^\| field \|.*\n(?:\|.*\n)+\n(?:[- ] .*\n)+", page, flags=re.M)
+    for_users = [field.name for field in fields(Config) if field.name not in FOR_EXPERIMENTS]
+    first, second = (f"{table(names)}\n{meanings(names)}" for names in (for_users, list(FOR_EXPERIMENTS)))
+    return f"{before}{first}{between}{second}{after}"
