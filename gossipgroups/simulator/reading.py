@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import codecs
+import json
 from pathlib import Path
 
 from gossipgroups.errors import InvalidValue
@@ -17,9 +17,8 @@ def read_text(path: Path, max_bytes: int) -> str:
         raise InvalidValue(f"cannot read the file: {error.strerror}") from None
     if len(data) > max_bytes:
         raise InvalidValue(f"the file is larger than the limit of {max_bytes:,} bytes")
-    is_utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
     try:
-        text = data.decode("utf-16" if is_utf16 else "utf-8-sig")
+        text = data.decode(json.detect_encoding(data))
     except UnicodeDecodeError as error:
         line = data.count(b"\n", 0, error.start) + 1
         raise InvalidValue(f"line {line} is not valid UTF-8; save the file as UTF-8") from None
