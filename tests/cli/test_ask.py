@@ -63,7 +63,7 @@ def test_missing_key_is_not_blamed_on_the_release(members, monkeypatch):
         return gg.Replies({"a": 3}, {"b": "unsupported"}, {"b": NO_COMMON_KEY.decode()})
 
     monkeypatch.setattr(gg.Coordinator, "ask", ask_cut_off_member)
-    expected = "Error: 1 of 2 members failed: no key in common with 'b' (see `gossipgroups keys list`)\n"
+    expected = "Error: 1 of 2 members failed: no key in common (see `gossipgroups keys list`) on 'b'\n"
     assert ask("workers", "load").stderr == expected
 
 
@@ -72,7 +72,7 @@ def test_silent_member_is_not_taken_for_a_typo(members, monkeypatch):
         return gg.Replies({"a": 3, "b": 3}, {"c": "gone"}, {"c": FELL_SILENT.decode()})
 
     monkeypatch.setattr(gg.Coordinator, "ask", miss_member)
-    expected = "Error: 1 of 3 members failed: 'c' had just fallen silent, and may still be running\n"
+    expected = f"Error: 1 of 3 members failed: gone ({FELL_SILENT.decode()}) on 'c'\n"
     assert ask("workers", "load").stderr == expected
 
 
