@@ -59,6 +59,22 @@ def is_pool_timeout(error: BaseException) -> bool:
     return any(type(cause).__name__ == "PoolTimeout" for cause in _with_causes(error))
 
 
+def status_of(reply: object) -> object:
+    """Return a reply's status, because HTTP clients return an error status instead of raising it."""
+    try:
+        return getattr(reply, "status_code", None)
+    except Exception:  # such as KeyError from a dictionary with attribute access
+        return None
+
+
+def status_in(error: Exception) -> object:
+    """Return the status of the reply that an HTTP client has raised an exception for, if any."""
+    try:
+        return status_of(getattr(error, "response", None))
+    except Exception:  # the application's property must not replace its error
+        return None
+
+
 def _with_causes(error: BaseException) -> Iterator[BaseException]:
     for _ in range(_MAX_DEPTH):
         yield error
