@@ -74,8 +74,12 @@ def _time(real: object = None) -> float:
     return WALL_TIME_AT_ZERO + _monotonic() + (0.0 if offset is None else offset())
 
 
+def _to_nanoseconds(seconds: float) -> int:
+    return round(seconds * 1e9)
+
+
 def _nanoseconds(clock: Callable[[], float], real: object) -> int:
-    return round(clock() * 1e9)
+    return _to_nanoseconds(clock())
 
 
 def _convert_time(real: Any, seconds: float | None = None, /) -> Any:
@@ -109,7 +113,7 @@ _FUNCTIONS: dict[str, Callable[..., Any]] = {
     "time": _time,
     "time_ns": partial(_nanoseconds, _time),
     "clock_gettime": partial(_read_by_id, float),
-    "clock_gettime_ns": partial(_read_by_id, lambda seconds: round(seconds * 1e9)),
+    "clock_gettime_ns": partial(_read_by_id, _to_nanoseconds),
     **dict.fromkeys(("ctime", "gmtime", "localtime"), _convert_time),
     "strftime": _format_time,
     "asctime": lambda real, *moment: real(*moment or [time.localtime()]),

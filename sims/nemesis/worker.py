@@ -184,7 +184,8 @@ class JournalHandler(logging.Handler):
         self._journal = journal
 
     def emit(self, record: logging.LogRecord) -> None:
-        is_planned = record.exc_info is not None and isinstance(record.exc_info[1], Planned | Rejected)
+        error = record.exc_info[1] if record.exc_info else None
+        is_planned = isinstance(error, Planned | Rejected)
         text = record.getMessage() if is_planned else self.format(record)
         self._journal.write("log", level=record.levelname, text=text, is_planned=is_planned)
 
