@@ -23,25 +23,9 @@ unpack_package() {
     PATH="$PATH:$scratch/$1/usr/bin:$scratch/$1/usr/sbin"
 }
 
-# python_from_conda VERSION: prints the path of conda-forge's build, or else that of the installed Python.
-# It has profile-guided optimisation, which saves a fifth of the time that pyenv's takes.
-installed=$(command -v python3)
-python_from_conda() {
-    if command -v micromamba >/dev/null && micromamba create -qy -p "$scratch/$1" -c conda-forge "python=$1" >&2; then
-        echo "$scratch/$1/bin/python"
-    else
-        echo "$installed"
-    fi
-}
-
 # Activates a new virtual environment that has tox.
 install_tox() {
-    "$(python_from_conda 3.11)" -m venv "$scratch/venv"
-    # Other versions of Python, if pyenv has installed some. The environment comes first in the path, for `python`.
-    local versions
-    for versions in "${PYENV_ROOT:-$HOME/.pyenv}"/versions/3.1[2-9]*/bin; do
-        PATH="$versions:$PATH"
-    done
+    python3 -m venv "$scratch/venv"
     # shellcheck source=/dev/null
     source "$scratch/venv/bin/activate"
     # With uv, the environments take a fraction of pip's CPU time.

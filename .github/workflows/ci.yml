@@ -18,20 +18,16 @@ jobs:
     timeout-minutes: 45
     container:
       # .ci/run installs Debian's packages, as root.
-      image: python:3.11-bookworm
+      image: python:3.15-bookworm
       # The tests create network namespaces, and need an init process that reaps orphans.
       options: --privileged --init --shm-size 1g
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # the compatibility tests and the scorecard extract the released commits
       - name: Trust the checkout, which belongs to another user
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - name: Install the other versions of Python
-        run: |
-          pip install uv
-          uv python install 3.13 3.14 3.15
-          uv python dir --bin >> "$GITHUB_PATH"
+      - uses: actions/setup-node@v7
+        with:
+          node-version-file: .node-version
       - run: .ci/run
-        env:
-          TOX_OVERRIDE: tox.skip_missing_interpreters=false

@@ -16,11 +16,11 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     container:
-      image: python:3.11-bookworm
+      image: python:3.15-bookworm
       # The tests create network namespaces, and need an init process that reaps orphans.
       options: --privileged --init --shm-size 1g
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # the mixed histories and the compatibility tests extract the released commits
       - name: Trust the checkout, which belongs to another user
@@ -34,7 +34,7 @@ jobs:
       - run: tox -e search -- 5h
         env:
           GOSSIPGROUPS_NETWORKS: required
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: failure()
         with:
           name: findings

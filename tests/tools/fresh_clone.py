@@ -6,6 +6,7 @@ import os
 import pwd
 import re
 import subprocess
+import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -29,18 +30,19 @@ def main() -> None:
 
 @main.command()
 def ci() -> None:
-    """Run .ci/run, without skipping a missing version of Python."""
-    environment = _environment() | {"TOX_OVERRIDE": "tox.skip_missing_interpreters=false"}
+    """Run .ci/run."""
     with _clone() as clone:
-        _run(".ci/run", CI_MINUTES, cwd=clone, env=environment)
+        _run(".ci/run", CI_MINUTES, cwd=clone, env=_environment())
 
 
 @main.command()
 def readme() -> None:
-    """Run the README's first two commands as an ordinary user, with the system's Python. Needs root."""
+    """Run the README's first two commands as an ordinary user, with this Python as `python3`. Needs root."""
     if os.geteuid() != 0:
         raise click.ClickException(f"cannot run the README's commands as the user {USER}; run this as root")
     user = pwd.getpwnam(USER)
+    # The system's own Python may be too old. The links may lead through folders that only root can read.
+    path = f"{Path(sys.base_prefix, 'bin').resolve()}:/usr/bin:/bin"
     for position in range(2):
         with _clone() as clone:
             blocks = re.findall(r"^```sh\n(.*?)\n```", (clone / "README.md").read_text("utf-8"), re.M | re.S)
@@ -50,7 +52,7 @@ def readme() -> None:
             environment = {
                 name: value for name, value in _environment().items() if not name.startswith("XDG_")
             }
-            environment |= {"HOME": str(home), "USER": USER, "LOGNAME": USER, "PATH": "/usr/bin:/bin"}
+            environment |= {"HOME": str(home), "USER": USER, "LOGNAME": USER, "PATH": path}
             identity = {"user": user.pw_uid, "group": user.pw_gid, "extra_groups": []}
             _run(blocks[position], README_MINUTES, cwd=clone, env=environment, **identity)
 

@@ -1,6 +1,7 @@
 """CI and the README's commands run on a fresh clone of the commit, within their limits."""
 
 import os
+import platform
 from pathlib import Path
 
 import pytest
@@ -51,6 +52,7 @@ def test_failure_or_delay_of_ci_fails(monkeypatch):
     ("first", "second", "status"),
     [
         ('test "$(id -u)" != 0', "touch file ~/file && git status -s", 0),
+        (f"python3 -V | grep -F {platform.python_version()}", "true", 0),
         ("false", "true", 1),
         ("true", "false", 1),
         ("false\ntrue", "true", 1),

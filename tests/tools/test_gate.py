@@ -24,8 +24,7 @@ allowlist_externals = sh
 commands = sh {env_name}.sh
 """
 PREPARED_MACHINE = "".join(
-    f"{name}() {{ :; }}\n"
-    for name in ("install_packages", "install_test_programs", "install_tox", "python_from_conda")
+    f"{name}() {{ :; }}\n" for name in ("install_packages", "install_test_programs", "install_tox")
 )
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="the gate needs root")
 
