@@ -41,6 +41,10 @@ class Lookups:
         self.deadline: float = inf
         """When `update` must be called."""
 
+    def enable(self, on_due: Callable[[], object]) -> None:
+        """Schedule lookups from now on, because the seeds can change."""
+        self.on_due = on_due
+
     def update(self, has_lost_seeds: bool, now: float) -> None:
         """Start, continue or end the lookups."""
         if self.on_due is None or not has_lost_seeds:
