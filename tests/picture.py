@@ -16,8 +16,8 @@ from PIL import Image
 from selenium.webdriver import Chrome
 from selenium.webdriver.support.ui import WebDriverWait
 
-from tests.cli.test_commands import ESCAPES, IN_A_TERMINAL, running
 from tests.support.browser import WAIT, chromium, emulate
+from tests.support.commands import ESCAPES, IN_A_TERMINAL, running
 
 WIDTH = 1100
 COLOURS = 64

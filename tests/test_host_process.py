@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from tests.cli.test_commands import run_code
+from tests.support.commands import run_code
 
 OBSERVER = """
 import atexit, gc, json, logging, os, random, signal, sys, threading, time, warnings

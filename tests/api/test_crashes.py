@@ -11,7 +11,7 @@ import trio
 from gossipgroups import Config, CoordinatorClosed, SeedsUnreachable, get_coordinator, open_coordinator
 from gossipgroups.protocol.node import Node
 from gossipgroups.runtime.calls import Operation
-from tests.cli.test_commands import running
+from tests.support.commands import running
 from tests.support.waiting import LIMIT
 
 URL = "gossip:///crashes?preset=local"

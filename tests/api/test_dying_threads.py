@@ -7,10 +7,16 @@ import pytest
 
 import gossipgroups as gg
 from gossipgroups.reactor.log_queue import LogQueue
-from tests.jobs.api.test_jobs_in_threads import member  # noqa: F401 - a fixture
+from tests.support.blocking_members import open_members
 from tests.support.waiting import LIMIT, wait_until
 
 pytestmark = pytest.mark.filterwarnings("ignore::pytest.PytestUnhandledThreadExceptionWarning")
+
+
+@pytest.fixture
+def member():
+    with open_members() as start:
+        yield start
 
 
 @pytest.fixture
@@ -60,7 +66,7 @@ def test_coordinator_fails_without_its_callbacks(kill_next, caplog):
     assert "'gossipgroups-callbacks' has died" in caplog.text
 
 
-def test_peer_takes_over_when_a_log_filter_kills_the_callbacks(member, monkeypatch):  # noqa: F811
+def test_peer_takes_over_when_a_log_filter_kills_the_callbacks(member, monkeypatch):
     def work(name):
         return lambda stop: (running.append(name), stop.wait(), running.remove(name))
 
@@ -77,7 +83,7 @@ def test_peer_takes_over_when_a_log_filter_kills_the_callbacks(member, monkeypat
             wait_until(lambda: running == ["b"], lambda: running)
 
 
-def test_coordinator_fails_without_the_supervisor_of_a_job(member, kill_next):  # noqa: F811
+def test_coordinator_fails_without_the_supervisor_of_a_job(member, kill_next):
     a, b = member("a"), member("b")
     kill_next("gossipgroups-jobs")
     with gg.start_in_one(a, "g", lambda stop: "a") as job, pytest.raises(gg.CoordinatorClosed):
@@ -86,7 +92,7 @@ def test_coordinator_fails_without_the_supervisor_of_a_job(member, kill_next):  
     assert gg.start_in_one(b, "g", lambda stop: "b").get(LIMIT) == "b"
 
 
-def test_error_of_a_job_is_raised_although_a_log_filter_kills_its_thread(member, monkeypatch):  # noqa: F811
+def test_error_of_a_job_is_raised_although_a_log_filter_kills_its_thread(member, monkeypatch):
     a = member("a")
     monkeypatch.setattr(
         logging.getLogger("gossipgroups"), "filters", [lambda r: "raised" not in r.msg or {}[0]]
@@ -95,14 +101,14 @@ def test_error_of_a_job_is_raised_although_a_log_filter_kills_its_thread(member,
         gg.start_in_one(a, "g", lambda stop: 1 / 0, retry=False).get(LIMIT)
 
 
-def test_job_is_retried_in_a_new_thread(member, kill_next):  # noqa: F811
+def test_job_is_retried_in_a_new_thread(member, kill_next):
     a = member("a")
     kill_next("gossipgroups-job-0")
     assert gg.start_in_one(a, "g", lambda stop: "done", retry=True).get(LIMIT) == "done"
     assert a.stats()["job_failures"] == 1
 
 
-def test_request_fails_and_the_next_gets_a_new_thread(member, kill_next):  # noqa: F811
+def test_request_fails_and_the_next_gets_a_new_thread(member, kill_next):
     a = member("a")
     a.answer("g", "echo", lambda sender, value: value)
     kill_next("gossipgroups-handler")
@@ -110,7 +116,7 @@ def test_request_fails_and_the_next_gets_a_new_thread(member, kill_next):  # noq
     assert a.ask("g", "echo", 2).get(LIMIT).values == {"a": 2}
 
 
-def test_job_thread_that_cannot_be_watched_still_runs_with_a_warning(member, monkeypatch, caplog):  # noqa: F811
+def test_job_thread_that_cannot_be_watched_still_runs_with_a_warning(member, monkeypatch, caplog):
     a = member("a")
     monkeypatch.setattr(threading, "_make_invoke_excepthook", lambda: None)
     assert gg.start_in_one(a, "g", lambda stop: "done").get(LIMIT) == "done"

@@ -3,7 +3,7 @@
 import asyncio
 import os
 import time
-from contextlib import asynccontextmanager, suppress
+from contextlib import suppress
 from functools import partial
 
 import pytest
@@ -14,24 +14,8 @@ from gossipgroups.protocol.groups.rules import Join
 from gossipgroups.protocol.wire.messages import MAX_MESSAGE
 from gossipgroups.runtime.calls import Operation, Query
 from gossipgroups.testing import Constant, Line, Schedule
-from sims.harness.coordinators import open_coordinators
+from tests.api.hosting import cluster, host_many
 from tests.tiers import defer
-
-
-@asynccontextmanager
-async def cluster(names, **options):
-    """Yield the network, a nursery, and a coordinator on each host."""
-    async with open_coordinators(1, tuple(names)) as hosts:
-        started = [await hosts.start(name, bind="127.0.0.1:0", **options) for name in names]
-        yield hosts.network, hosts.nursery, *started
-
-
-async def host_many(coordinator, count, prefix="m"):
-    async with trio.open_nursery() as nursery:
-        for number in range(count):
-            nursery.start_soon(
-                partial(coordinator.join_group, "g", create=True, member_id=f"{prefix}{number}")
-            )
 
 
 @pytest.mark.long

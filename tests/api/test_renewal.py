@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from trio.testing import MockClock
 
 import gossipgroups as gg
-from tests.api.test_hosted import cluster, host_many
+from tests.api.hosting import cluster, host_many
 
 LEASE = 20
 own_and_hosted = pytest.mark.parametrize("member", ["a", "hosted"])

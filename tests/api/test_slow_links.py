@@ -14,7 +14,7 @@ from gossipgroups.protocol.ids import Address
 from gossipgroups.runtime.flapping import MAX_GAP
 from gossipgroups.testing import Constant, Line, Uniform
 from sims.harness.coordinators import open_coordinators
-from tests.cli.test_check_findings import running
+from tests.support.check_evidence import running
 
 CORE = ("a", "b", "c")
 KBIT = 125

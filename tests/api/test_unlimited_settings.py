@@ -15,7 +15,7 @@ from gossipgroups.discovery.precedence import resolve_settings
 from gossipgroups.discovery.url import parse_url
 from gossipgroups.tooz.options import read_options
 from sims.schedules.document import BadDocument, dump, load
-from tests.cli.test_commands import connection_of
+from tests.support.commands import connection_of
 
 LIMITED = "gossip://?doubt_timeout=30"
 SPELLINGS = {

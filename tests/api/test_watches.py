@@ -10,8 +10,8 @@ from gossipgroups.protocol.registers import GroupRegister, encode_capabilities
 from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.wire.messages import ROOT
-from tests.protocol.convergence.test_reports import GROUP, NODES, Reporter
 from tests.support.nodes import a_node, a_record
+from tests.support.reporter import GROUP, NODES, Reporter
 
 
 class Observer:

@@ -14,6 +14,7 @@ import uvicorn
 from gossipgroups import Key, KeyRing, get_coordinator
 from gossipgroups.api.base import latest_handle_of
 from gossipgroups.calling import AsyncGroupTransport, Server
+from gossipgroups.calling.choice import SEALED_PORT
 from gossipgroups.calling.keychain import REMOVAL_GRACE, Keychain
 from tests.support.waiting import LIMIT
 
@@ -152,3 +153,12 @@ async def rotate_under_load(cluster, *calls):
         await until(lambda: keys.seconds_since_removal(OLD) > REMOVAL_GRACE + 1)
         await wait_for_progress()
         has_ended = True
+
+
+def port_of(server):
+    return server.capabilities.get(SEALED_PORT) or server.capabilities["port"]
+
+
+def connect_http(host, port, tls=None):
+    url = f"{'https' if tls else 'http'}://{host}:{port}"
+    return httpx2.AsyncClient(base_url=url, verify=tls or False, trust_env=False, timeout=None)

@@ -10,11 +10,10 @@ import pytest
 from sse_starlette.sse import AppStatus
 
 from gossipgroups.calling import Server
-from gossipgroups.web import make_app
-from tests.calling.test_lifespan import Worker
+from tests.calling.lifespan_worker import Worker
+from tests.calling.readiness import READY, probe
 from tests.calling.world import GROUP, client_of, config_of, reply, simulated
 
-READY = "200 running"
 STOPPING = f"503 the server of group {GROUP!r} is stopping"
 SIGNALLED = f"503 a signal has stopped the server of group {GROUP!r}"
 
@@ -22,12 +21,6 @@ SIGNALLED = f"503 a signal has stopped the server of group {GROUP!r}"
 @pytest.fixture(autouse=True)
 def _restore_flag(monkeypatch):
     monkeypatch.setattr(AppStatus, "should_exit", False)
-
-
-async def probe(coordinator, path="/ready"):
-    async with httpx2.AsyncClient(transport=httpx2.ASGITransport(make_app(coordinator))) as client:
-        response = await client.get(f"http://localhost{path}")
-    return f"{response.status_code} {response.text.strip()}"
 
 
 @asynccontextmanager

@@ -10,8 +10,18 @@ import pytest
 
 from gossipgroups.calling import Clients, GroupTransport, ServerTLS, keychain
 from gossipgroups.calling.roster import Roster
-from tests.calling.sealed import GROUP, NEW, OLD, Cluster, context_of, in_asyncio, rotate_under_load, until
-from tests.calling.test_sealed import connect_http, port_of
+from tests.calling.sealed import (
+    GROUP,
+    NEW,
+    OLD,
+    Cluster,
+    connect_http,
+    context_of,
+    in_asyncio,
+    port_of,
+    rotate_under_load,
+    until,
+)
 from tests.support.waiting import LIMIT
 
 pytestmark = pytest.mark.long

@@ -8,7 +8,7 @@ import pytest
 
 from gossipgroups import get_coordinator
 from gossipgroups.calling import Server, server_member
-from tests.calling.test_server import event_source
+from tests.calling.event_streams import event_source
 from tests.calling.world import GROUP, config_of
 from tests.support.waiting import LIMIT, wait_until
 

@@ -12,7 +12,7 @@ from sse_starlette import EventSourceResponse, sse
 
 from gossipgroups.calling import Server
 from gossipgroups.calling.signals import listening
-from tests.calling.test_server import event_source, read_events
+from tests.calling.event_streams import event_source, read_events
 from tests.calling.world import GROUP, config_of, simulated
 
 pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="needs the signals of Unix")

@@ -10,7 +10,7 @@ import pytest
 import gossipgroups as gg
 from gossipgroups.protocol.messaging.asker import NO_COMMON_KEY
 from gossipgroups.protocol.messaging.silent import FELL_SILENT
-from tests.cli.test_commands import CONTROL, SECONDS, invoke, running
+from tests.support.commands import CONTROL, SECONDS, invoke, running
 from tests.support.local_socket import wait_for_local_socket
 from tests.support.waiting import address_of, free_port
 

@@ -20,7 +20,8 @@ from gossipgroups import get_coordinator
 from gossipgroups.cli.check.findings import Cause
 from gossipgroups.cli.check.machine import diagnose_machine
 from gossipgroups.cli.check.reading import Clocks, read_machine
-from tests.cli.test_commands import invoke, running
+from tests.cli.checking import check
+from tests.support.commands import invoke, running
 from tests.support.local_socket import wait_for_local_socket
 from tests.support.process import Process
 from tests.support.waiting import eventually, free_port
@@ -53,20 +54,6 @@ def ready(process: Process) -> str:
     address: str = process.event("Started")["address"]
     wait_for_local_socket(address)
     return address
-
-
-def check(*arguments: str) -> dict[str, list[str]]:
-    """Run `check` and return the causes by level, with all messages under "text"."""
-    result = invoke("check", *arguments, "--json")
-    assert result.stdout, (result.stderr, result.exception)
-    report = json.loads(result.stdout)
-    found: dict[str, list[str]] = {"wrong": [], "note": [], "ok": [], "text": []}
-    for finding in report["findings"]:
-        found[finding["level"]].append(finding["cause"])
-        found["text"].append(finding["text"])
-    assert report["ok"] == (not found["wrong"])
-    assert result.exit_code == (not report["ok"]), result.output
-    return found
 
 
 @pytest.mark.long

@@ -42,10 +42,9 @@ from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.versions import OLDEST_PROTOCOL
 from gossipgroups.protocol.wire.seal import make_seal
 from gossipgroups.runtime.drop_log import DROP_ADVICE
+from tests.support.check_evidence import HERE, IPV6, ME, OTHER, SEED, row, running
 
-HERE, SEED, IPV6 = Address("192.0.2.1", 7946), Address("192.0.2.2", 7946), Address("2001:db8::1", 7946)
 ANY = Address("0.0.0.0", 7946)
-ME, OTHER = NodeId(b"\xa1" * 8), NodeId(b"\xb2" * 8)
 ONE, TWO = Key(b"1" * 32), Key(b"2" * 32)
 SETTINGS = ProbeSettings(cluster="blue", key_ids=(ONE.id,), slow=0.5)
 
@@ -267,42 +266,6 @@ def test_advertised_address_reachability_is_classified(
 
 
 # The local node.
-
-HEALTHY: dict[str, Any] = {
-    "phase": "running",
-    "bind": "0.0.0.0:7946",
-    "reachable": True,
-    "stalls": 3,
-    "unsent": 0,
-    "late": 0,
-    "over_limit": {},
-    "dropped": [],
-}
-
-
-def row(node_id: NodeId, **values: Any) -> dict[str, Any]:
-    return {
-        "node_id": node_id.hex(),
-        "name": "m",
-        "address": str(SEED),
-        "status": "alive",
-        "live": True,
-        "key_ids": [],
-        "status_seconds": 60.0,
-        "round_trip_seconds": 0.001,
-        **values,
-    }
-
-
-def running(*rows: dict[str, Any], **state: Any) -> NodeReport:
-    return NodeReport(
-        name="n",
-        node_id=ME.hex(),
-        address=str(HERE),
-        state=HEALTHY | state,
-        nodes=[row(ME, address=str(HERE)), *rows],
-        seconds=100.0,
-    )
 
 
 def peers(*results: dict[str, Any]) -> list[Contact]:

@@ -16,7 +16,7 @@ from gossipgroups.cli.check.ports import PublishedPort, diagnose_ports
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.registers import NodeRegister
 from gossipgroups.protocol.status import Status
-from tests.cli.test_check import check
+from tests.cli.checking import check
 from tests.support.local_socket import wait_for_local_socket
 from tests.support.waiting import LIMIT, address_of, free_port
 

@@ -8,75 +8,51 @@ import json
 import os
 import re
 import signal
-import socket
 import subprocess
 import sys
 import time
 from array import array
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from termios import FIONREAD
 from typing import IO, Any
 
-import click
 import pytest
-from click.testing import CliRunner, Result
 from hypothesis import given
 from hypothesis import strategies as st
 
 import gossipgroups
 from gossipgroups import events
-from gossipgroups.cli.commands import gossipgroups as commands
 from gossipgroups.cli.demo.steps import NODES_KNOWN, ObservedChange, StepLog
 from gossipgroups.cli.node.operations import Operation, parse_operation
 from gossipgroups.cli.node.output import text_line
-from gossipgroups.cli.options import Connection, node_options, observer_options
+from gossipgroups.cli.options import node_options, observer_options
 from gossipgroups.errors import InvalidValue
 from gossipgroups.formatting.rows import MAX_DEPTH, plain
 from gossipgroups.formatting.text import printable
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.registers import decode_capabilities
-from tests.support.process import CAPTURED, Process, is_running, spawned
-from tests.support.waiting import free_port, wait_until
-
-SECONDS = 60.0
-"""Generous timeout for operations that take under a second on an idle machine."""
-RUN = (sys.executable, "-m", "gossipgroups.cli")
-IN_A_TERMINAL = (
-    sys.executable,
-    "-c",
-    "import os, pty, sys; sys.exit(os.waitstatus_to_exitcode(pty.spawn(sys.argv[1:])))",
-    *RUN,
+from tests.support.commands import (
+    CONTROL,
+    ESCAPES,
+    IN_A_TERMINAL,
+    RUN,
+    SECONDS,
+    connection_of,
+    invoke,
+    run_code,
+    running,
+    taken_port,
 )
-CONTROL = re.compile(r"[\x00-\x09\x0b-\x1f\x7f-\x9f]")
-ESCAPES = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
+from tests.support.process import CAPTURED, is_running, spawned
+from tests.support.waiting import free_port, wait_until
 
 # Under nohup, children would inherit an ignored SIGHUP. They do not inherit a handler.
 if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
     signal.signal(signal.SIGHUP, lambda *_: None)
 
 
-@contextmanager
-def running(*arguments: str, command: tuple[str, ...] = RUN, **environment: str) -> Iterator[Process]:
-    kept = {key: value for key, value in os.environ.items() if not key.startswith("GOSSIPGROUPS_")}
-    process = Process(*command, *arguments, env=kept | environment)
-    try:
-        yield process
-    finally:
-        process.kill()
-
-
-def invoke(*arguments: str, **environment: str) -> Result:
-    return CliRunner().invoke(commands, list(arguments), env=environment)
-
-
 # Startup, help and missing dependencies.
-
-
-def run_code(code: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(
-        [sys.executable, "-c", code], capture_output=True, text=True, timeout=SECONDS, check=False
-    )
 
 
 @pytest.mark.long
@@ -141,19 +117,6 @@ def test_help_is_well_formatted(arguments: tuple[str, ...]) -> None:
 # Options.
 
 
-def connection_of(
-    decorate: Callable[[Callable[..., Any]], Callable[..., Any]], *arguments: str, **environment: str
-) -> Connection:
-    taken: list[Connection] = []
-
-    def take(connection: Connection) -> None:
-        taken.append(connection)
-
-    result = CliRunner().invoke(click.command()(decorate(take)), list(arguments), env=environment)
-    assert result.exit_code == 0, result.output
-    return taken[0]
-
-
 def test_seeds_are_separated_by_commas_and_repeatable() -> None:
     connection = connection_of(node_options, "--seeds", "a:1,b:2", "--seeds", "c:3")
     assert connection.seeds == ("a:1", "b:2", "c:3")
@@ -197,12 +160,6 @@ def test_usage_errors_exit_with_status_2(arguments: tuple[str, ...], expected: s
     result = invoke(*arguments)
     assert result.exit_code == 2
     assert expected in result.output
-
-
-def taken_port() -> tuple[socket.socket, str]:
-    holder = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-    holder.bind(("127.0.0.1", 0))
-    return holder, f"127.0.0.1:{holder.getsockname()[1]}"
 
 
 def test_runtime_errors_print_one_line_and_exit_1() -> None:

@@ -15,7 +15,7 @@ import pytest
 
 from gossipgroups import get_coordinator
 from gossipgroups.cli.node import streams
-from tests.cli.test_commands import RUN, SECONDS, running, taken_port
+from tests.support.commands import RUN, SECONDS, running, taken_port
 from tests.support.process import is_running, spawned
 from tests.support.waiting import wait_until
 

@@ -21,11 +21,12 @@ from gossipgroups.protocol.stats import Votes
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.wire.messages import MAX_EXITED
 from gossipgroups.protocol.wire.seal import make_seal
-from tests.cli.test_commands import invoke
-from tests.runtime.test_admin_socket import home  # noqa: F401 - isolates the per-user directory
-from tests.runtime.test_quorum_log import fleet
+from tests.support.commands import invoke
+from tests.support.job_fleet import fleet
 from tests.support.nodes import a_node, an_id
 from tests.support.waiting import LIMIT
+
+pytestmark = pytest.mark.usefixtures("own_runtime_directory")
 
 
 def absent(number, name, host):

@@ -22,7 +22,7 @@ from gossipgroups.cli.node.reaper import Reaper
 from gossipgroups.cli.options import Connection
 from gossipgroups.protocol.ids import decode_name
 from sims.harness.coordinators import open_coordinators
-from tests.cli.test_commands import SECONDS, invoke, running
+from tests.support.commands import SECONDS, invoke, running
 from tests.support.process import is_running
 from tests.support.waiting import free_port, wait_until
 

@@ -9,7 +9,7 @@ import pytest
 
 import gossipgroups as gg
 from gossipgroups.cli.options import node_options, observer_options
-from tests.cli.test_commands import connection_of, invoke
+from tests.support.commands import connection_of, invoke
 from tests.support.waiting import LIMIT, address_of
 
 

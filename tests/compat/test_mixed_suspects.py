@@ -5,9 +5,9 @@ from functools import partial
 import pytest
 
 from sims.engine import address_of
-from tests.protocol.swim.test_slow_suspects import LOSS_LIMIT, SETTLED_LAN, Cluster, evicts_despite_one_ack
 from tests.support.released_nodes import start_released
 from tests.support.releases import LAST_RELEASE
+from tests.support.slow_suspects import LOSS_LIMIT, SETTLED_LAN, Cluster, evicts_despite_one_ack
 
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("untraced_test")]
 

@@ -7,7 +7,7 @@ import pytest
 
 from gossipgroups import IncompatibleRelease, get_coordinator
 from gossipgroups.protocol.versions import OLDEST_RELEASE
-from tests.cli.test_commands import invoke
+from tests.support.commands import invoke
 from tests.support.job_workers import Workers
 from tests.support.releases import CONFIG, Release, cluster
 from tests.support.waiting import LIMIT, wait_until

@@ -12,44 +12,18 @@ option rejects the placeholder "text", and separate lines for options that exclu
 
 from __future__ import annotations
 
-import argparse
-import runpy
-import shlex
-import sys
-import warnings
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import click
 import pytest
 
 from gossipgroups.cli.commands import gossipgroups
+from tests.support.arguments import parse
 
-ROOT = Path(__file__).parents[2]
 RELEASED = Path(__file__).with_name("released_commands.txt")
 
 COMMAND = "python -m gossipgroups.cli"
-read_arguments = argparse.ArgumentParser.parse_args
-
-
-def parse(line: str) -> Any:
-    """Parse `python -m …` without running the command, and return the exit status."""
-
-    def parse_only(parser: argparse.ArgumentParser, *arguments: Any) -> None:
-        read_arguments(parser, *arguments)
-        sys.exit()
-
-    _, _, module, *arguments = shlex.split(line)
-    with pytest.MonkeyPatch.context() as patch, warnings.catch_warnings():
-        patch.chdir(ROOT)
-        patch.setattr(sys, "argv", [module, *arguments])
-        patch.setattr(click.Command, "invoke", lambda *_: None)  # by then, click has parsed everything
-        patch.setattr(argparse.ArgumentParser, "parse_args", parse_only)  # for `tests/sims/test_scripts.py`
-        warnings.simplefilter("ignore", RuntimeWarning)  # another test may have imported the module
-        with pytest.raises(SystemExit) as ended:
-            runpy.run_module(module, run_name="__main__")
-    return ended.value.code
 
 
 def test_released_command_lines_are_accepted(capsys: pytest.CaptureFixture[str]) -> None:

@@ -14,30 +14,8 @@ import gossipgroups as gg
 from gossipgroups.api.base import snapshot_of
 from gossipgroups.jobs.rules.listing import list_jobs
 from tests.conformance.hosts import Asyncio, Cancelled, EventLoop, Host, Threads, on
+from tests.conformance.shards import Shards
 from tests.support.waiting import LIMIT
-
-
-class Shards:
-    """Records which member runs each shard, from its start to the end of its cleanup."""
-
-    def __init__(self, host):
-        self._host = host
-        self._locks = [threading.Lock() for _ in range(6)]
-        self._owners = {}
-
-    def owners(self):
-        return "".join(sorted(self._owners.copy().values()))
-
-    async def consume(self, member, shard=0):
-        assert self._locks[shard].acquire(blocking=False), f"shard {shard} runs twice"
-        self._owners[shard] = member.member_id
-        try:
-            await self._host.forever()
-        finally:
-            with self._host.shield():
-                await self._host.sleep(0.02)  # long enough for a successor to start too early
-            del self._owners[shard]
-            self._locks[shard].release()
 
 
 @on(Host)

@@ -4,7 +4,7 @@ from functools import partial
 
 import gossipgroups as gg
 from tests.conformance.hosts import Host, on
-from tests.conformance.test_jobs import Shards
+from tests.conformance.shards import Shards
 
 
 @on(Host)

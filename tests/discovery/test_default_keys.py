@@ -20,7 +20,7 @@ from gossipgroups.discovery import default_keys
 from gossipgroups.discovery.default_keys import LocalKey
 from gossipgroups.protocol.keys import MAX_KEYS
 from gossipgroups.runtime import key_file_watch
-from tests.cli.test_commands import invoke
+from tests.support.commands import invoke
 from tests.support.local_socket import wait_for_local_socket
 from tests.support.platforms import private_runtime_directory
 from tests.support.waiting import LIMIT, free_port, wait_until

@@ -17,7 +17,7 @@ from gossipgroups import Config, InvalidValue, get_coordinator, open_coordinator
 from gossipgroups.cli.options import node_options
 from gossipgroups.discovery.precedence import resolve_settings
 from gossipgroups.testing import SimulatedNetwork
-from tests.cli.test_commands import connection_of
+from tests.support.commands import connection_of
 
 VALUES = {
     "seeds": ("argument:1", "url:1", "variable:1"),

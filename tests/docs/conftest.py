@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.test_pages import ROOT
+from tests.support.manual import ROOT
 from tests.support.waiting import free_port
 
 CONFTEST = """

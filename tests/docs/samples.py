@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from tests.docs.test_pages import ROOT, blocks_of, commands_of, failing_example
+from tests.support.manual import ROOT, blocks_of, commands_of, failing_example
 
 SIMULATION = ROOT / "docs" / "simulation.md"
 TESTING = ROOT / "docs" / "testing.md"

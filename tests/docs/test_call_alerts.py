@@ -9,7 +9,7 @@ import pytest
 from gossipgroups.calling.choice import Member, Need, choose, find_avoided, find_rivals
 from gossipgroups.calling.health import CANCELLED, Attempt, Failure
 from gossipgroups.runtime.call_counts import OUTCOMES
-from tests.docs.test_monitoring import PANELS, as_workers, expressions, run_scenario
+from tests.docs.monitoring import PANELS, as_workers, expressions, run_scenario
 
 pytestmark = pytest.mark.long
 

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from tests.docs.test_pages import ROOT, blocks_of
+from tests.support.manual import ROOT, blocks_of
 from tests.support.process import spawned
 from tests.support.waiting import LIMIT
 

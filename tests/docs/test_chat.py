@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from tests.docs.test_pages import CHAT, blocks_of, exchanges_of
+from tests.support.manual import CHAT, blocks_of, exchanges_of
 from tests.support.waiting import LIMIT, wait_until
 
 QUERIES = ("gossipgroups jobs", "cat workers.log")

@@ -1,14 +1,12 @@
 """Runs the samples that `test_pages.py` only imports, or checks against `--help`."""
 
 import re
-import subprocess
-import sys
 
 import pytest
 
 from gossipgroups import KeyFile
-from tests.docs.test_pages import ROOT, blocks_of, commands_of
-from tests.support.waiting import LIMIT
+from tests.docs.shell import run, sample
+from tests.support.manual import ROOT, commands_of
 
 pytestmark = pytest.mark.usefixtures("own_runtime_directory")
 
@@ -21,26 +19,6 @@ async def main(name):
         await coordinator.join_group("agents", create=True)
         await asyncio.Event().wait()
 """
-
-
-def sample(page, text):
-    """Return the page's first block that contains the text."""
-    return next(block for block in blocks_of(ROOT / "docs" / page) if text in block.code)
-
-
-def run(command, folder):
-    program, *arguments = command
-    module = ["-m", "gossipgroups.cli"] if program == "gossipgroups" else []
-    result = subprocess.run(
-        [sys.executable, *module, *arguments],
-        cwd=folder,
-        capture_output=True,
-        encoding="utf-8",
-        timeout=5 * LIMIT,
-        check=False,
-    )
-    assert result.returncode == 0, result.stdout + result.stderr
-    return result.stdout
 
 
 @pytest.mark.parametrize(

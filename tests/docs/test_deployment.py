@@ -12,8 +12,8 @@ import pytest
 from gossipgroups import Config, get_coordinator
 from gossipgroups.discovery.url import parse_url
 from gossipgroups.testing import Heal, Partition, Schedule, Wait
-from tests.docs.test_commands import run, sample
-from tests.docs.test_pages import commands_of
+from tests.docs.shell import run, sample
+from tests.support.manual import commands_of
 from tests.support.process import spawned
 from tests.support.waiting import LIMIT, free_port
 

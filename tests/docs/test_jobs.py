@@ -6,8 +6,8 @@ import pytest
 
 import gossipgroups
 from gossipgroups import get_coordinator
-from tests.docs.test_pages import ROOT, blocks_of
-from tests.docs.test_readme import terminal
+from tests.docs.terminal import terminal
+from tests.support.manual import ROOT, blocks_of
 from tests.support.waiting import LIMIT, wait_until
 
 pytestmark = pytest.mark.usefixtures("own_runtime_directory")

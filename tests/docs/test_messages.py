@@ -8,7 +8,7 @@ from hypothesis import example, given, settings
 
 from gossipgroups.testing import Heal, Partition, Pause, Resume, Schedule, Wait
 from gossipgroups.testing.strategies import PATIENT, schedules
-from tests.docs.test_pages import ROOT, blocks_of
+from tests.support.manual import ROOT, blocks_of
 
 pytestmark = pytest.mark.usefixtures("untraced")
 

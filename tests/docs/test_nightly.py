@@ -15,8 +15,8 @@ import pytest
 
 import gossipgroups
 from gossipgroups.testing import Crash, Partition, Schedule, Start, Step, Stop, Wait
-from tests.docs.test_pages import ROOT, blocks_of
-from tests.docs.test_readme import terminal
+from tests.docs.terminal import terminal
+from tests.support.manual import ROOT, blocks_of
 from tests.support.waiting import LIMIT, wait_until
 
 (PROGRAM,) = (block.code for block in blocks_of(ROOT / "docs" / "jobs.md") if "# nightly.py" in block.code)

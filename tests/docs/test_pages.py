@@ -9,67 +9,24 @@ import re
 import shlex
 import subprocess
 import sys
-from dataclasses import dataclass
 from functools import cache
 from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
 
+from tests.support.manual import _NOT_RUN, CHAT, ROOT, Block, blocks_of, commands_of, failing_example
 from tests.support.waiting import LIMIT
 
-ROOT = Path(__file__).parents[2]
-CHAT = ROOT / "examples" / "chat" / "README.md"
 DOCUMENTS = sorted([ROOT / "README.md", ROOT / "CONTRIBUTING.md", CHAT, *(ROOT / "docs").rglob("*.md")])
 WALKTHROUGHS = {ROOT / "README.md", ROOT / "docs" / "tutorial.md", ROOT / "docs" / "groups.md", CHAT}
 """Pages whose listings and console sessions depend on each other. Each has a test file that runs them."""
 
-_NOT_RUN = re.compile(r"<!-- not run: (?P<reason>\S.*?) *-->")
 _ISOLATION = re.compile(
     r"coordinator '[^']+' is isolated from all other hosts \(\d+ time\(s\) since its start\): "
     r"this host is cut off, or they have all failed\. Run 'gossipgroups check' here"
 )
 _LINK = re.compile(r"\[[^\]]*\]\((?P<target>[^)\s]+)\)")
-
-
-@dataclass(frozen=True)
-class Block:
-    """A fenced code block."""
-
-    document: Path
-    line: int
-    language: str
-    code: str
-    skipped: str | None
-    """The reason for skipping the block, if any."""
-
-    def __str__(self) -> str:
-        return f"{self.document.relative_to(ROOT)}:{self.line}"
-
-
-def blocks_of(document: Path) -> list[Block]:
-    """Return a document's fenced code blocks in order."""
-    blocks: list[Block] = []
-    fence: str | None = None
-    code: list[str] = []
-    start, indent, language, skipped, previous = 0, "", "", None, ""
-    for number, line in enumerate(document.read_text(encoding="utf-8").splitlines(), 1):
-        if fence is None:
-            opening = re.match(r"(?P<indent> {0,4})(?P<fence>```+)(?P<language>[\w-]*) *$", line)
-            if opening:
-                indent, fence, language = opening["indent"], opening["fence"], opening["language"]
-                marker = _NOT_RUN.fullmatch(previous.strip())
-                skipped = marker["reason"] if marker else None
-                start, code = number, []
-            elif line.strip():
-                previous = line
-        elif line.strip() == fence:
-            blocks.append(Block(document, start, language, "\n".join(code), skipped))
-            fence, previous = None, ""
-        else:
-            code.append(line.removeprefix(indent))  # a block in a list is indented
-    assert fence is None, f"{document.name}:{start}: unterminated code block"
-    return blocks
 
 
 BLOCKS = [
@@ -80,31 +37,6 @@ BLOCKS = [
 ]
 PYTHON = [block for block in BLOCKS if block.language == "python"]
 SHELL = [block for block in BLOCKS if block.language in ("console", "sh", "shell", "bash")]
-
-
-def commands_of(block: Block) -> list[list[str]]:
-    """Split a shell block into argument lists, dropping variable assignments and comments."""
-    prompted = block.language == "console"
-    commands: list[list[str]] = []
-    for line in block.code.replace("\\\n", " ").splitlines():
-        if prompted and not line.startswith("$ "):
-            continue  # command output
-        lexer = shlex.shlex(line.removeprefix("$ "), posix=True, punctuation_chars="|&;")
-        lexer.whitespace_split = True
-        words: list[str] = []
-        for word in [*lexer, ";"]:
-            if word and set(word) <= set("|&;"):
-                if words:
-                    commands.append([words[0].removeprefix(".venv/bin/"), *words[1:]])
-                words = []
-            elif words or not re.fullmatch(r"[A-Z_]+=\S*", word):
-                words.append(word)
-    return commands
-
-
-def exchanges_of(block: Block) -> list[tuple[str, str]]:
-    """Return each command of a console block, with the output that follows it."""
-    return re.findall(r"^\$ (.*)((?:\n(?!\$ ).*)*)", block.code, re.M)
 
 
 COMMANDS = [(block, command) for block in SHELL if not block.skipped for command in commands_of(block)]
@@ -191,14 +123,6 @@ def check_help(program: list[str], words: list[str], where: str) -> None:
     given = {word.partition("=")[0] for word in words if word.startswith("--")}
     unknown = {option for option in given if option not in text}
     assert not unknown, f"{where}: {sorted(unknown)} is not in --help"
-
-
-def failing_example() -> tuple[str, str]:
-    """Return a script with the property test of testing.md, broken as the page says, and the report shown."""
-    blocks = blocks_of(ROOT / "docs" / "testing.md")
-    example = next(block for block in blocks if "@given" in block.code)
-    code = re.sub(r".*watch_leave_group.*\n", "", example.code)
-    return f"{code}\ntest_all_workers_see_each_other()\n", blocks[blocks.index(example) + 1].code
 
 
 def test_testing_page_shows_the_schedule_that_the_search_finds(tmp_path: Path) -> None:

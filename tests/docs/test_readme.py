@@ -6,13 +6,12 @@ import shlex
 import signal
 import subprocess
 import sys
-from contextlib import contextmanager
 from textwrap import indent
 
 import pytest
 
-from tests.docs.test_pages import ROOT, blocks_of
-from tests.support.process import spawned
+from tests.docs.terminal import terminal
+from tests.support.manual import ROOT, blocks_of
 from tests.support.waiting import LIMIT, wait_until
 
 pytestmark = pytest.mark.usefixtures("own_runtime_directory")
@@ -29,15 +28,6 @@ def sessions_of(blocks):
             command, *output = block.code.splitlines()
             found.append((shlex.split(command)[1:], [line.partition("#")[0].rstrip() for line in output]))
     return found
-
-
-@contextmanager
-def terminal(command, folder):
-    """Run a `python` command, and yield its process and a function that returns its lines so far."""
-    log = folder / f"{command[-1]}.log"
-    arguments = sys.executable, "-u", *command[1:]
-    with log.open("w") as output, spawned(*arguments, cwd=folder, stdout=output, stderr=output) as process:
-        yield process, lambda: log.read_text().splitlines()
 
 
 def wait_for_lines(lines, expected):

@@ -8,8 +8,8 @@ from contextlib import ExitStack
 import pytest
 
 from gossipgroups import get_coordinator
-from tests.docs.test_commands import run, sample
-from tests.docs.test_pages import ROOT, commands_of
+from tests.docs.shell import run, sample
+from tests.support.manual import ROOT, commands_of
 from tests.support.process import spawned
 from tests.support.waiting import wait_until
 

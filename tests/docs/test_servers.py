@@ -9,7 +9,7 @@ import pytest
 
 from gossipgroups import GossipError, get_coordinator
 from gossipgroups.testing import Schedule
-from tests.docs.test_pages import ROOT, blocks_of
+from tests.support.manual import ROOT, blocks_of
 
 LISTINGS = {block.code.partition("\n")[0]: block.code for block in blocks_of(ROOT / "docs" / "servers.md")}
 

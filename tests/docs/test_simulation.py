@@ -12,7 +12,7 @@ from gossipgroups.simulator.document import KEYS, WORKLOAD_KEYS, build
 from gossipgroups.simulator.faults import OUTAGES
 from sims.run.simulate import simulate
 from sims.schedules import load, replay
-from tests.docs.test_pages import ROOT, Block, blocks_of
+from tests.support.manual import ROOT, Block, blocks_of
 
 SCHEDULES = [
     block for block in blocks_of(ROOT / "docs" / "internals/simulation.md") if block.language == "json"

@@ -5,7 +5,7 @@ import shutil
 import subprocess
 import sys
 
-from tests.docs.test_pages import ROOT, blocks_of
+from tests.support.manual import ROOT, blocks_of
 from tests.support.waiting import LIMIT
 
 BYSTANDER = """

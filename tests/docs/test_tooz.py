@@ -6,7 +6,7 @@ import pytest
 from tooz import coordination
 
 import gossipgroups
-from tests.docs.test_pages import ROOT
+from tests.support.manual import ROOT
 
 pytestmark = pytest.mark.usefixtures("own_runtime_directory")
 

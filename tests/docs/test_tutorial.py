@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.test_pages import ROOT, blocks_of, exchanges_of
+from tests.support.manual import ROOT, blocks_of, exchanges_of
 from tests.support.process import spawned
 from tests.support.waiting import LIMIT, wait_until
 

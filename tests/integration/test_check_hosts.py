@@ -7,17 +7,16 @@ If namespaces are unavailable, these tests are skipped, or fail with GOSSIPGROUP
 
 from __future__ import annotations
 
-import json
 import os
 import signal
 import subprocess
 import sys
 from base64 import b64encode
 from pathlib import Path
-from typing import Any
 
 import pytest
 
+from tests.integration.namespaced_nodes import check
 from tests.support.hosts import PROGRAM, Host, Lab
 from tests.support.local_socket import wait_for_local_socket
 from tests.support.process import Process, spawned
@@ -37,15 +36,6 @@ def keys(tmp_path: Path) -> tuple[str, str]:
         path.write_text(b64encode(bytes([number]) * 32).decode())
         path.chmod(0o600)
     return str(paths[0]), str(paths[1])
-
-
-def check(host: Host, *options: str, level: str = "wrong") -> dict[str, str]:
-    """Run `check` on a host and return the messages at `level`, keyed by cause."""
-    command = [*host.within, *PROGRAM, "check", "--json", *options]
-    result = subprocess.run(command, capture_output=True, text=True, check=False)
-    report: dict[str, Any] = json.loads(result.stdout)
-    assert result.returncode == (not report["ok"]), result.stderr
-    return {finding["cause"]: finding["text"] for finding in report["findings"] if finding["level"] == level}
 
 
 def start(lab: Lab, host: Host, *options: str) -> Process:

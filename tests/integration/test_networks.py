@@ -16,6 +16,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.integration.namespaced_nodes import errors, start, wait_for_convergence
 from tests.support.hosts import Host, Lab, members
 from tests.support.process import Process, spawned
 from tests.support.waiting import wait_until
@@ -36,26 +37,6 @@ def keys(request: pytest.FixtureRequest, tmp_path: Path) -> tuple[str, ...]:
     path.write_text(b64encode(bytes(range(32))).decode() + "\n")
     path.chmod(0o600)
     return ("--keys", str(path))
-
-
-def start(lab: Lab, host: Host, name: str, *options: str) -> Process:
-    """Start a process that joins group `g` as `name`."""
-    return lab.start(host, "--member-id", name, "--group", "g", *options)
-
-
-def wait_for_convergence(processes: list[Process]) -> None:
-    """Wait until every process sees all members."""
-
-    def views() -> list[set[str]]:
-        return [members(process, "g") for process in processes]
-
-    wait_until(
-        lambda: all(len(view) == len(processes) for view in views()), lambda: (views(), errors(processes))
-    )
-
-
-def errors(processes: list[Process]) -> list[list[str]]:
-    return [process.errors for process in processes]
 
 
 def assert_no_failures(processes: list[Process]) -> None:
@@ -394,7 +375,7 @@ CONNECT = """
 import socket, sys, trio
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.swim.connections import Attempt
-from tests.transport.test_tcp import in_gossip_loop, next_changes
+from tests.support.tcp import in_gossip_loop, next_changes
 
 async def connect(process):
     local = process.open(bind="0.0.0.0")

@@ -9,8 +9,7 @@ from pathlib import Path
 import pytest
 
 import gossipgroups as gg
-from tests.integration.test_check_hosts import check
-from tests.integration.test_networks import start, wait_for_convergence
+from tests.integration.namespaced_nodes import check, start, wait_for_convergence
 from tests.support.waiting import LIMIT, address_of, wait_until
 
 pytestmark = pytest.mark.long

@@ -7,7 +7,6 @@ import random
 import pytest
 
 from gossipgroups.cli.query.show import node_table
-from gossipgroups.config import Config
 from gossipgroups.errors import BadPacket
 from gossipgroups.formatting.rows import node_rows
 from gossipgroups.protocol.grace import encode_grace
@@ -22,23 +21,9 @@ from gossipgroups.protocol.remote_reader import Observer
 from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.wire.messages import MAX_GONE, AskGone, BusyReport, Cookie, Ping, Repair, Rumours
-from gossipgroups.protocol.wire.seal import Seal, TaggedSeal, make_seal, quoted_key_id
+from gossipgroups.protocol.wire.seal import TaggedSeal, quoted_key_id
+from tests.protocol.observing import OBSERVER, SEED, a_seal, a_seed, observe
 from tests.support.nodes import CLUSTER, opened, sealed
-
-OBSERVER, SEED = Address("192.0.2.1", 1), Address("192.0.2.2", 7946)
-
-
-def a_seal(ring: KeyRing | None = None) -> Seal:
-    return make_seal("blue", ring, random.Random(1).randbytes)
-
-
-def a_seed(groups: int, ring: KeyRing | None = None) -> Node:
-    node = Node(
-        name="seed", address=SEED, seal=a_seal(ring), config=Config.lan(), random=random.Random(2), now=100.0
-    )
-    for number in range(groups):
-        node.submit(Create(f"group-{number}"), 100.0)
-    return node
 
 
 def add_dead_nodes(node: Node, count: int, letters: int = 0) -> None:
@@ -47,32 +32,6 @@ def add_dead_nodes(node: Node, count: int, letters: int = 0) -> None:
         name, node_id = f"gone-{number}" + "x" * letters, NodeId((1 + number).to_bytes(8, "big"))
         register = NodeRegister(node_id, 0, Status.DEAD, Address("192.0.2.3", 1 + number), name)
         node.state.merge(register, 100.0, count - number)
-
-
-def observe(node: Node, observer: Observer, loss: float = 0.0) -> int:
-    """Exchange datagrams until the observer finishes, and return how many the node sent."""
-    rng = random.Random(3)
-    now, sent = 100.0, 0
-    peers = [node.state.replica.nodes[node_id].address for node_id in node.state.live.suspects]
-    while not observer.is_complete:
-        now += 0.25
-        assert now < 200.0, "the observer did not finish"
-        observer.ask((SEED,))
-        while (requests := observer.datagrams()) and not observer.is_complete:
-            now += 0.001
-            for datagram, address in requests:
-                assert address == SEED
-                if rng.random() >= loss:
-                    assert node.receive(datagram, OBSERVER, now) is None
-            node.tick(now)
-            for datagram, address in node.datagrams(now):
-                if address in peers:
-                    continue
-                sent += 1
-                assert address == OBSERVER
-                if rng.random() >= loss:
-                    observer.receive(datagram, now)
-    return sent
 
 
 @pytest.mark.long

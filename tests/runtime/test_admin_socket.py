@@ -31,7 +31,7 @@ from gossipgroups.runtime.admin import socket as admin_socket
 from gossipgroups.runtime.admin.client import REPLY_TIMEOUT
 from gossipgroups.runtime.admin.socket import LocalSocket, list_sockets, short_path
 from gossipgroups.testing import SimulatedNetwork
-from tests.cli.test_commands import IN_A_TERMINAL, RUN, invoke, run_code, running
+from tests.support.commands import IN_A_TERMINAL, RUN, invoke, rows, run_code, running
 from tests.support.process import Process
 from tests.support.waiting import LIMIT, eventually, wait_until
 
@@ -53,13 +53,6 @@ def ready(process: Process) -> dict[str, Any]:
     process.event("MemberJoinedGroup", member_id=started["member_id"])
     wait_until(lambda: started["pid"] in list_sockets().values(), "its admin socket")
     return started
-
-
-def rows(*arguments: str) -> list[dict[str, Any]]:
-    result = invoke(*arguments, "--json")
-    assert result.exit_code == 0, result.output
-    found: list[dict[str, Any]] = json.loads(result.stdout)
-    return found
 
 
 async def only_node() -> LocalNode:

@@ -16,7 +16,7 @@ from gossipgroups.runtime import call_counts, driver, drop_log, flapping, publis
 from gossipgroups.runtime.ask import messages, routing
 from gossipgroups.testing import SimulatedNetwork
 from gossipgroups.transport.udp.interface import MAX_BATCH
-from tests.api.test_messages import cluster, echo, gather, host
+from tests.support.answering import cluster, echo, gather, host
 from tests.support.ordinary_work import DETECTION, PROMPT, record_calls
 
 

@@ -12,7 +12,7 @@ import pytest
 from gossipgroups import PLAIN, Address
 from gossipgroups.calling import AsyncGroupTransport, Clients, ServerTLS, advertised, grpc_channel, keychain
 from tests.calling.sealed import GROUP, NEW, OLD, Cluster, context_of, in_asyncio, rotate_under_load, until
-from tests.docs.test_pages import ROOT, blocks_of
+from tests.support.manual import ROOT, blocks_of
 
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("sdks")]
 

@@ -7,7 +7,7 @@ from contextlib import ExitStack
 from textwrap import indent
 
 from gossipgroups import get_coordinator, owner
-from tests.docs.test_pages import ROOT, blocks_of
+from tests.support.manual import ROOT, blocks_of
 from tests.support.process import spawned
 from tests.support.waiting import LIMIT, wait_until
 

@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.test_pages import ROOT, blocks_of
 from tests.sdks.fleet import FAR, NEAR, SEED_URL, Fleet, url_on
 from tests.sdks.work import client_of
+from tests.support.manual import ROOT, blocks_of
 
 ROUNDS = int(os.environ.get("GOSSIPGROUPS_RESTARTS", "1"))
 TOOL_SECONDS = int(os.environ.get("GOSSIPGROUPS_TOOL_SECONDS", "12"))

@@ -22,12 +22,10 @@ from uuid import uuid4
 import httpx2
 import pytest
 
-from tests.docs.test_pages import ROOT
-from tests.servers.test_recipes import RECIPES, site  # noqa: F401 - a fixture
+from tests.servers.recipes import RECIPES
+from tests.support.manual import ROOT
 from tests.support.packages import needs, report_missing
 from tests.support.waiting import LIMIT, free_port, wait_until
-
-# ruff: noqa: F811 - the fixture's name is a parameter
 
 RESTARTS = int(os.environ.get("GOSSIPGROUPS_RESTARTS", "1"))
 REPLICAS, WORKERS = 3, 2

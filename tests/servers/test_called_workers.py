@@ -11,11 +11,9 @@ import httpx2
 import pytest
 
 from gossipgroups.calling import GroupTransport
-from tests.servers.test_recipes import RECIPES, gunicorn, site  # noqa: F401 - a fixture
+from tests.servers.recipes import RECIPES, gunicorn
 from tests.support.packages import needs
 from tests.support.waiting import LIMIT
-
-# ruff: noqa: F811 - the fixture's name is a parameter
 
 pytestmark = [pytest.mark.long, pytest.mark.skipif(sys.platform == "win32", reason="the servers need fork")]
 

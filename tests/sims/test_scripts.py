@@ -19,7 +19,7 @@ from sims.endurance import __main__ as endurance
 from sims.endurance.conditions import CONDITIONS
 from sims.processes import progress
 from sims.scripts.catalogue import BY_NAME, LONG
-from tests.compat.test_released_commands import parse
+from tests.support.arguments import parse
 
 ROOT = Path(__file__).parents[2]
 LONG_SCRIPTS = [name for name, script in BY_NAME.items() if script.seconds > LONG]

@@ -35,3 +35,12 @@ def private_runtime_directory():
     ):
         patch.setenv("XDG_RUNTIME_DIR", directory)
         yield directory
+
+
+def has_ipv6() -> bool:
+    try:
+        with socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as sock:
+            sock.bind(("::1", 0))
+    except OSError:
+        return False
+    return True

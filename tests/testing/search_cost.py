@@ -20,8 +20,8 @@ from examples.calling import orders
 from gossipgroups.testing import Schedule
 from gossipgroups.testing.strategies import PATIENT, schedules
 from tests.testing import planted_bugs
+from tests.testing.strategies import STRATEGIES
 from tests.testing.streams import planted_bugs as stream_bugs
-from tests.testing.test_planted_bugs import STRATEGIES
 
 BUGS = {
     **{name: (play, schedules(stream_bugs.HOSTS)) for name, play in stream_bugs.BUGS.items()},

@@ -14,28 +14,11 @@ from hypothesis import strategies as st
 
 from gossipgroups import MemberNotJoined
 from gossipgroups.testing import Crash, Partition, Pause, Resume, Schedule, Start, Stop, Wait
-from gossipgroups.testing.strategies import PATIENT, schedules
+from gossipgroups.testing.strategies import PATIENT
 from tests.testing import planted_bugs
 from tests.testing.planted_bugs import HOSTS, VOTERS
+from tests.testing.strategies import STRATEGIES
 
-STRATEGIES = {
-    "suspect_as_dead": schedules(HOSTS),
-    "check_then_act": schedules(HOSTS),
-    # Overlapping cuts can give two hosts a majority each, and a paused primary cannot step down.
-    "split_brain": schedules(VOTERS, faults=[Crash, Stop, Partition]),
-    "unhandled_failure": schedules(HOSTS, spare=["a"]),
-    "expired_lease": schedules(HOSTS),
-    "lost_write": schedules(HOSTS),
-    # Without a majority, both sides of a partition run a shard.
-    "unjoined_thread": schedules(HOSTS, faults=[Crash, Stop]),
-    "daemon_writer": schedules(HOSTS, faults=[Stop, Pause, Partition]),  # a crash may lose the queue
-    "callback_race": schedules(HOSTS),
-    "lost_update": schedules(HOSTS),
-    "missing_fence": schedules(HOSTS),
-    "late_watch": schedules(HOSTS),
-    "unguarded_warm_up": schedules(HOSTS),
-    "vanished_donor": schedules(HOSTS),
-}
 PAUSES_IN_A_WRITE = [step for host in "bbb" for step in (Pause(host), Wait(0.3), Resume(host), Wait(0.04))]
 """A resumed owner begins a write at once or after its sleep, so that a later pause interrupts one."""
 ROLLING_RESTARTS = [

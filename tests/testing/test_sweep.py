@@ -27,7 +27,7 @@ from tests.conftest import without_shift
 from tests.support.process import CAPTURED, is_running, spawned
 from tests.support.tiny_experiment import EXPERIMENT, Case, ScriptedCase, run, run_scripted
 from tests.support.waiting import LIMIT, wait_until
-from tests.testing.test_search import BREAKS, HEADER
+from tests.testing.search_programs import BREAKS, HEADER
 
 ROOT = Path(__file__).parents[2]
 CASES = [Case(nodes, seed) for nodes in (2, 3) for seed in range(6)]

@@ -24,6 +24,7 @@ from gossipgroups.transport.udp import kernel
 from gossipgroups.transport.udp.binding import open_datagrams
 from gossipgroups.transport.udp.interface import MAX_BATCH, QUOTED, Datagrams
 from gossipgroups.transport.udp.kernel import KernelDatagrams
+from tests.support.platforms import has_ipv6
 
 LIMIT = 10.0  # seconds that any wait may take before the test fails
 
@@ -31,15 +32,6 @@ large_datagrams = pytest.mark.skipif(
     sys.platform != "linux", reason="BSD limits the datagram size by default"
 )
 linux_only = pytest.mark.skipif(sys.platform != "linux", reason="only Linux has the ICMP error queue")
-
-
-def has_ipv6() -> bool:
-    try:
-        with socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as sock:
-            sock.bind(("::1", 0))
-    except OSError:
-        return False
-    return True
 
 
 LOOPBACKS = [

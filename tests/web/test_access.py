@@ -10,10 +10,10 @@ from starlette.responses import PlainTextResponse
 import gossipgroups as gg
 from gossipgroups.web import make_app
 from gossipgroups.web.middleware import LoopbackClientsOnly
-from tests.cli.test_commands import running
+from tests.support.commands import running
 from tests.support.waiting import LIMIT
-from tests.web.test_app import client_of
-from tests.web.test_page import a_coordinator, get
+from tests.web.asgi import client_of
+from tests.web.serving import a_coordinator, get
 
 PUBLIC, PRIVATE = ("live", "ready", "metrics"), ("", "members", "events")
 

@@ -5,42 +5,22 @@ import json
 import httpx
 import pytest
 from prometheus_client import generate_latest
+from prometheus_client.parser import text_string_to_metric_families as parse_text
 
 import gossipgroups as gg
-from gossipgroups.calling import GroupTransport
 from gossipgroups.protocol.ids import decode_name
 from gossipgroups.runtime.call_counts import MAX_DEPARTED
 from gossipgroups.web import CoordinatorCollector
 from gossipgroups.web.calls import LAST_FEW, MAX_CALLED_MEMBERS, describe_calls
 from gossipgroups.web.metrics import Scrape
-from tests.support.waiting import LIMIT
-from tests.web.test_app import parse_text, samples
+from tests.web.asgi import samples
+from tests.web.calls import client_of, join, named_in_query
 
 
 @pytest.fixture
 def coordinator():
     with gg.get_coordinator("gossip:///calls?preset=local", "front") as running:
         yield running
-
-
-def join(coordinator, members):
-    joins = [coordinator.join_group("agents", {"port": 80}, create=True, member_id=name) for name in members]
-    for request in joins:
-        request.get(LIMIT)
-
-
-def client_of(coordinator, statuses, **options):
-    """Return a client whose members answer with their `statuses`, or else with 200."""
-
-    def answer(request):
-        return httpx.Response(statuses.get(request.extensions["member_id"], 200))
-
-    transport = GroupTransport(coordinator, "agents", transport=httpx.MockTransport(answer), **options)
-    return httpx.Client(transport=transport, base_url="http://agents", timeout=0.01)
-
-
-def named_in_query(request):
-    return request.url.query or None
 
 
 def rows_of(coordinator):

@@ -9,13 +9,14 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 from prometheus_client import CollectorRegistry, Gauge, generate_latest
+from prometheus_client.parser import text_string_to_metric_families as parse_text
 
 import gossipgroups as gg
 from gossipgroups.protocol import stats
 from gossipgroups.protocol.ids import decode_name
 from gossipgroups.web import CoordinatorCollector, make_app
 from gossipgroups.web.metrics import EMPTY_STATS, Scrape
-from tests.web.test_app import client_of, parse_text, samples
+from tests.web.asgi import client_of, samples
 
 
 @pytest.fixture

@@ -9,7 +9,6 @@ import signal
 import socket
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
 from datetime import datetime
 from urllib.parse import urlsplit
 
@@ -22,40 +21,16 @@ import gossipgroups as gg
 from gossipgroups.formatting.text import printable
 from gossipgroups.protocol.stats import Votes
 from gossipgroups.runtime.call_counts import MAX_RECENT, OUTCOMES
-from gossipgroups.web.server import Server
-from tests.cli.test_commands import ESCAPES, IN_A_TERMINAL, running
 from tests.support.browser import WAIT, chromium, console_messages, emulate
+from tests.support.commands import ESCAPES, IN_A_TERMINAL, running
 from tests.support.proxy import reverse_proxy
 from tests.support.waiting import address_of, free_port, wait_until
-from tests.web.test_calls import client_of, join, named_in_query
+from tests.web.calls import client_of, join, named_in_query
+from tests.web.serving import a_coordinator, get, serving
 
 pytestmark = pytest.mark.usefixtures("untraced")
 
 HTML = "<img src=x onerror=alert(1)><script>alert(1)</script>"
-LOCAL = gg.Config.local()
-
-
-def a_coordinator(name: str, seed: gg.BlockingCoordinator | None = None) -> gg.BlockingCoordinator:
-    where = "" if seed is None else address_of(seed)
-    return gg.get_coordinator(f"gossip://{where}/page?bind=127.0.0.1:0", name, config=LOCAL)
-
-
-@contextmanager
-def serving(
-    coordinator: gg.BlockingCoordinator | None, address: str = "127.0.0.1:0", **options: bool
-) -> Iterator[str]:
-    """Serve a coordinator, or none as while a node waits for its seeds, and yield the page's URL."""
-    server = Server(address, **options)
-    if coordinator is not None:
-        server.show(coordinator)
-    try:
-        yield server.url
-    finally:
-        server.stop()
-
-
-def get(url: str, **headers: str) -> httpx.Response:
-    return httpx.get(url, headers=headers, trust_env=False, timeout=WAIT)
 
 
 # The page.

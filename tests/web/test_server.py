@@ -19,10 +19,10 @@ import gossipgroups as gg
 from gossipgroups.cli.commands import gossipgroups
 from gossipgroups.web import make_app
 from gossipgroups.web.middleware import LocalHostsOnly
-from tests.cli.test_commands import running
+from tests.support.commands import running
 from tests.support.waiting import LIMIT, eventually, wait_until
-from tests.web.test_app import Reader, client_of
-from tests.web.test_page import a_coordinator, get, serving
+from tests.web.asgi import Reader, client_of
+from tests.web.serving import a_coordinator, get, serving
 
 
 def require_address(host):

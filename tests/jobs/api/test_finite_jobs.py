@@ -8,9 +8,7 @@ import trio
 
 import gossipgroups as gg
 from gossipgroups.jobs.rules.returns import MAX_ANNOUNCEMENT
-from tests.jobs.api.test_jobs import HOSTS, cluster, warnings_in  # noqa: F401 - a fixture
-
-# ruff: noqa: F811
+from tests.jobs.api.simulated_cluster import HOSTS, warnings_in
 
 
 class Migration:

@@ -15,9 +15,7 @@ from gossipgroups.jobs.rules.listing import list_jobs
 from gossipgroups.jobs.rules.record import Claim
 from gossipgroups.jobs.runtime.calls import Grant, Offer
 from gossipgroups.jobs.runtime.writer import START_DELAY
-from tests.jobs.api.test_jobs import HOSTS, SLOW, cluster, warnings_in  # noqa: F401 - a fixture
-
-# ruff: noqa: F811
+from tests.jobs.api.simulated_cluster import HOSTS, SLOW, warnings_in
 
 
 def count_containing(lines, text):

@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections import Counter
-from contextlib import asynccontextmanager, nullcontext
-from dataclasses import dataclass, field
+from contextlib import nullcontext
 from functools import partial
 
 import pytest
@@ -21,102 +19,7 @@ from gossipgroups.protocol.groups.rules import Join, Leave
 from gossipgroups.protocol.ids import CLAIM_GROUPS
 from gossipgroups.runtime.calls import Operation
 from gossipgroups.testing import SimulatedNetwork
-from sims.harness.coordinators import Coordinators, open_coordinators
-
-HOSTS = ["a", "b", "c"]
-SLOW = gg.Config.wan().but(probe_period=60, seed_interval=600)
-"""Makes an hour of virtual time cheap."""
-
-
-@dataclass
-class Cluster:
-    """Runs one program per host, and fails if a shard ever runs twice."""
-
-    backend: str
-    processes: Coordinators
-    network: SimulatedNetwork
-    running: dict[int, list[str]] = field(default_factory=dict)
-    starts: list[str] = field(default_factory=list)
-    overlaps: int = 0
-    coordinators: dict[str, gg.Coordinator | gg.BlockingCoordinator] = field(default_factory=dict)
-
-    def sleep(self, seconds):
-        return (trio if self.backend == "trio" else asyncio).sleep(seconds)
-
-    async def work(self, host, shard=0, *, cleanup=2.0):
-        self.overlaps += bool(self.running.setdefault(shard, []))
-        self.running[shard].append(host)
-        self.starts.append(host)
-        try:
-            await self.sleep(1e6)
-        finally:
-            try:
-                if self.backend == "trio":
-                    with trio.CancelScope(shield=True):
-                        await trio.sleep(cleanup)
-                else:
-                    await asyncio.sleep(cleanup)
-            finally:
-                self.running[shard].remove(host)
-
-    async def gather(self, functions):
-        if self.backend == "trio":
-            async with trio.open_nursery() as nursery:
-                for function in functions:
-                    nursery.start_soon(function)
-        else:
-            await asyncio.gather(*(function() for function in functions))
-
-    def shares(self):
-        return Counter(host for hosts in self.running.values() for host in hosts)
-
-    def one(self, coordinator, **options):
-        work = partial(self.work, coordinator.member_id, cleanup=options.pop("cleanup", 2.0))
-        return gg.run_in_one(coordinator, "g", work, **options)
-
-    def shards(self, coordinator, count=12, **options):
-        return gg.run_shards(coordinator, "g", count, partial(self.work, coordinator.member_id), **options)
-
-    async def start(self, host, body, *, wait=10, seeds=HOSTS, **options):
-        """Run `body(coordinator)` in a member of "g". The coordinator stays open afterwards."""
-
-        async def program(coordinator):
-            self.coordinators[host] = coordinator
-            await coordinator.join_group("g", create=True)
-            await body(coordinator)
-            await self.sleep(1e6)
-
-        self.processes.launch(host, program, in_asyncio=self.backend == "asyncio", seeds=seeds, **options)
-        await trio.sleep(wait)
-
-    @asynccontextmanager
-    async def outliving(self, call, coordinator_block):
-        """Run `call(coordinator)` in a task that is still running when the coordinator's block ends."""
-        if self.backend == "trio":
-            async with trio.open_nursery() as nursery, coordinator_block as coordinator:
-                nursery.start_soon(call, coordinator)
-                yield coordinator
-        else:
-            async with asyncio.TaskGroup() as tasks, coordinator_block as coordinator:
-                tasks.create_task(call(coordinator))
-                yield coordinator
-
-    def records(self, host):
-        return [name for view in self.coordinators[host]._handle.snapshot.claims.values() for name in view]
-
-
-@pytest.fixture(params=["trio", "asyncio"])
-async def cluster(request):
-    async with open_coordinators(1, HOSTS) as processes:
-        yield Cluster(request.param, processes, processes.network)
-
-
-def warnings_in(caplog):
-    return [record.getMessage() for record in caplog.records if record.levelno >= logging.WARNING]
-
-
-async def idle(coordinator):
-    pass
+from tests.jobs.api.simulated_cluster import HOSTS, SLOW, Cluster, idle, warnings_in
 
 
 async def test_job_stays_put_and_moves_only_after_cleanup(cluster, autojump_clock):

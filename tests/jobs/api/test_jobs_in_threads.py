@@ -8,26 +8,18 @@ import sys
 import threading
 import uuid
 from concurrent.futures import CancelledError
-from contextlib import ExitStack
 from functools import partial
 
 import pytest
 
 import gossipgroups as gg
+from tests.support.blocking_members import open_members
 from tests.support.waiting import LIMIT, wait_until
 
 
 @pytest.fixture
 def member():
-    """Return a function that starts a member of "g" in a private cluster."""
-    url = f"gossip:///{uuid.uuid4().hex}"
-    with ExitStack() as stack:
-
-        def start(name):
-            coordinator = stack.enter_context(gg.get_coordinator(url, name))
-            coordinator.join_group("g", create=True).get(LIMIT)
-            return coordinator
-
+    with open_members() as start:
         yield start
 
 

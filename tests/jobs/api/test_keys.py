@@ -11,9 +11,7 @@ import trio
 
 import gossipgroups as gg
 from gossipgroups.jobs.runtime.job_log import WARN_INTERVAL
-from tests.jobs.api.test_jobs import HOSTS, SLOW, cluster, warnings_in  # noqa: F401 - a fixture
-
-# ruff: noqa: F811
+from tests.jobs.api.simulated_cluster import HOSTS, SLOW, warnings_in
 
 
 def call(cluster, keys, job=None, **options):

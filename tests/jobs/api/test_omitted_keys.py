@@ -12,10 +12,8 @@ import trio
 import gossipgroups as gg
 from gossipgroups.jobs.api.identity import identify
 from gossipgroups.jobs.rules.clashes import clash
-from tests.jobs.api.test_jobs import HOSTS, cluster, warnings_in  # noqa: F401 - a fixture
+from tests.jobs.api.simulated_cluster import warnings_in
 from tests.support.waiting import wait_until
-
-# ruff: noqa: F811
 
 
 class Agent:

@@ -17,9 +17,7 @@ from gossipgroups.protocol import node
 from gossipgroups.protocol.registers import NodeRegister
 from gossipgroups.protocol.versions import OLDEST_PROTOCOL, OLDEST_RELEASE
 from sims.harness.coordinators import Process
-from tests.jobs.api.test_jobs import HOSTS, cluster, warnings_in  # noqa: F401 - a fixture
-
-# ruff: noqa: F811
+from tests.jobs.api.simulated_cluster import HOSTS, warnings_in
 
 PROBLEM = f"node(s) 'c' run a release before {OLDEST_RELEASE}"
 

@@ -12,9 +12,7 @@ import trio
 import gossipgroups as gg
 from gossipgroups.jobs.runtime import table
 from gossipgroups.testing import SimulatedNetwork
-from tests.jobs.api.test_jobs import HOSTS, SLOW, cluster, warnings_in  # noqa: F401 - a fixture
-
-# ruff: noqa: F811
+from tests.jobs.api.simulated_cluster import HOSTS, SLOW, warnings_in
 
 
 class Reports:

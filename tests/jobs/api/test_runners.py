@@ -7,9 +7,7 @@ import trio
 
 import gossipgroups as gg
 from gossipgroups.jobs.runtime import lookup
-from tests.jobs.api.test_jobs import cluster, idle  # noqa: F401 - a fixture
-
-# ruff: noqa: F811
+from tests.jobs.api.simulated_cluster import idle
 
 
 def actual(cluster):

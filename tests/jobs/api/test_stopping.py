@@ -18,7 +18,7 @@ from gossipgroups.cli.query.local import find_nodes
 from gossipgroups.runtime import lingering
 from gossipgroups.testing import SimulatedNetwork
 from sims.harness.coordinators import open_coordinators
-from tests.jobs.api.test_jobs import HOSTS, Cluster, idle, warnings_in
+from tests.jobs.api.simulated_cluster import HOSTS, Cluster, idle, warnings_in
 from tests.support.waiting import LIMIT, address_of, eventually, free_port, wait_until
 
 STOP_AT, DRAIN_TIMEOUT = 20, gg.Config.lan().drain_timeout

@@ -16,8 +16,8 @@ from gossipgroups.protocol.registers import GroupRegister
 from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.wire.messages import ROOT
-from tests.protocol.convergence.test_reports import GROUP, NODES, Reporter
 from tests.support.nodes import NOTHING, Wire, a_node, a_record, an_id
+from tests.support.reporter import GROUP, NODES, Reporter
 
 SEEDS = int(os.environ.get("GOSSIPGROUPS_RESTARTS", "1"))
 OLD_LEAVE = a_record("g", "a", 9, clock=5, capabilities=None)

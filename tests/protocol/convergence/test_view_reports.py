@@ -19,8 +19,8 @@ from gossipgroups.protocol.state import State
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.wire.messages import ROOT
 from gossipgroups.runtime.view_feed import FollowGroup, ViewFeeds
-from tests.protocol.convergence.test_reports import GROUP, Reporter
 from tests.support.nodes import NOTHING, Wire, a_node, a_record, an_id
+from tests.support.reporter import GROUP, Reporter
 
 ALIVE, SUSPECT, DEAD = Status.ALIVE, Status.SUSPECT, Status.DEAD
 

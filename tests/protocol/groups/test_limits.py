@@ -28,13 +28,13 @@ from gossipgroups.protocol.groups.rules import Command, Create, Delete, Join, Le
 from gossipgroups.protocol.groups.tombstones import MIN_EVICTION_AGE, is_tombstone
 from gossipgroups.protocol.groups.view import Views, view_of
 from gossipgroups.protocol.ids import CLAIM_GROUPS, NodeId
-from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.registers import GroupRegister, MembershipRegister, NodeRegister, Register
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.wire.header import Header
 from gossipgroups.protocol.wire.messages import WHOLE, AckRequest, Acks, Rumours, Section
 from gossipgroups.runtime.node_log import LimitLog
+from tests.protocol.groups.floods import flood
 from tests.support.nodes import (
     NOTHING,
     Wire,
@@ -362,13 +362,6 @@ _numbers = count(10**6)
 
 def sealed_by(sender: NodeId, to: NodeId, section: Section) -> bytes:
     return sealed_as(Header(sender, to, next(_numbers)), section)
-
-
-def flood(node: Node, incoming: Iterable[Register], wire: Wire) -> None:
-    """Merge registers directly, bypassing the API's limit checks."""
-    for register in incoming:
-        node._merge(register, wire.now)
-    wire.turn(node)
 
 
 def test_replicas_converge_after_group_flood() -> None:

@@ -6,7 +6,7 @@ import pytest
 
 from gossipgroups.protocol.groups.limits import LIMITS, Limits
 from gossipgroups.protocol.registers import GroupRegister
-from tests.protocol.groups.test_limits import flood
+from tests.protocol.groups.floods import flood
 from tests.support.nodes import Wire
 
 pytestmark = pytest.mark.usefixtures("untraced")

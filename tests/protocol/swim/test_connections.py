@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from dataclasses import replace
 from random import Random
 
@@ -11,10 +10,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossipgroups.config import Config
-from gossipgroups.events import Event, NodeFailed, NodeSuspected
 from gossipgroups.protocol.groups.replica import Replica
-from gossipgroups.protocol.ids import Address, NodeId
-from gossipgroups.protocol.registers import NodeRegister, make_node_id
+from gossipgroups.protocol.ids import Address
+from gossipgroups.protocol.registers import make_node_id
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.connections import (
     MAX_BACKOFF,
@@ -29,34 +27,13 @@ from gossipgroups.protocol.swim.probe import Purpose
 from gossipgroups.protocol.versions import OLDEST_PROTOCOL
 from gossipgroups.protocol.wire.messages import REFUSED, SILENT, Accusation, Ack, Ping, PingReq
 from gossipgroups.testing.connections import SimulatedConnections
-from sims.engine import Process, Simulation, Watcher, address_of
+from sims.engine import Simulation, address_of
+from tests.support.connections import COUNT, Events, connections_of, node
 from tests.support.nodes import an_id
 from tests.support.rig import PERIOD, TARGET, TIMEOUT, Rig
 
-COUNT = 3
 DETECTION_TIME = 0.05
 """Seconds for all nodes to detect a crash over TCP. Probing alone takes half a period on average."""
-
-
-def node(number: int, port: int, host: int = 0) -> NodeRegister:
-    """Return a node register with a listener on the given port and host."""
-    node_id = NodeId(number.to_bytes(6, "big") + port.to_bytes(2, "big"))
-    return NodeRegister(node_id, 0, Status.ALIVE, address_of(host, 1000 + number), f"node-{number}")
-
-
-def connections_of(me: NodeRegister, nodes: Sequence[NodeRegister]) -> Connections:
-    """Return a node's connections after it discovers and verifies its peers in this order."""
-    replica, live = Replica(), LiveSet()
-    connections = Connections(me.node_id, replica, live, COUNT)
-    for register in [me, *(peer for peer in nodes if peer is not me)]:
-        replica.merge(register)
-        live.add(register.node_id)
-        if register is not me:
-            connections.node_changed(None, register)
-    connections.tick(0.0)
-    for register in nodes:
-        connections.answered(register.node_id, register.address, 0.0)
-    return connections
 
 
 @pytest.mark.long
@@ -282,21 +259,6 @@ def test_pings_to_unverified_listener_back_off():
     assert (delays[0], delays[-1]) == (STABLE_AFTER, MAX_BACKOFF)
     connections.answered(peer.node_id, peer.address, now)
     assert connections.wanted
-
-
-class Events(Watcher):
-    """Records failure times and counts suspicions."""
-
-    def __init__(self) -> None:
-        self.failed: list[float] = []
-        self.suspected = 0
-
-    def began(self, simulation: Simulation) -> None:
-        self._simulation = simulation
-
-    def called(self, process: Process, events: Sequence[Event], outcomes: Sequence[object]) -> None:
-        self.failed += [self._simulation.now for event in events if isinstance(event, NodeFailed)]
-        self.suspected += sum(isinstance(event, NodeSuspected) for event in events)
 
 
 def cluster(seed: int, nodes: int = 8, config: Config = Config.lan()) -> tuple[Simulation, Events]:

@@ -13,6 +13,7 @@ from trio.testing import MockClock
 
 from gossipgroups.testing import SimulatedNetwork
 from tests.support.waiting import LIMIT
+from tests.testing.streams.errors import fails_with
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="compares with Linux")
 LOCAL = "127.0.0.1"
@@ -39,12 +40,6 @@ def run(request):
             trio.run(with_limit, program)
 
     return run
-
-
-@contextlib.contextmanager
-def fails_with(code):
-    with pytest.raises(OSError, match=rf"\[Errno {code}\]"):
-        yield
 
 
 @contextlib.asynccontextmanager

@@ -11,6 +11,7 @@ import trio
 from trio.testing import MockClock
 
 from tests.support.waiting import LIMIT
+from tests.testing.streams.errors import fails_with
 from tests.testing.streams.links import (
     SERVER,
     RealLink,
@@ -21,7 +22,6 @@ from tests.testing.streams.links import (
     set_options,
     simulated_link,
 )
-from tests.testing.streams.test_like_linux import fails_with
 
 pytestmark = pytest.mark.skipif(not hasattr(socket, "TCP_USER_TIMEOUT"), reason="compares with Linux")
 KEEPALIVE = {"SO_KEEPALIVE": 1, "TCP_KEEPIDLE": 1, "TCP_KEEPINTVL": 1, "TCP_KEEPCNT": 1}

@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 from trio.testing import MockClock
 
 from gossipgroups.testing import Constant, Exponential, Line
+from tests.testing.streams.errors import fails_with
 from tests.testing.streams.links import SERVER, fill, is_silent, read_to_end, set_options, simulated_link
-from tests.testing.streams.test_like_linux import fails_with
 
 needs_linux_options = pytest.mark.skipif(
     not hasattr(socket, "TCP_USER_TIMEOUT"), reason="uses Linux's options"
