@@ -5,8 +5,6 @@ A bare `gossip://` URL discovers the current user's coordinators on this machine
     python examples/asyncio_watch.py --seconds 10
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 from contextlib import suppress

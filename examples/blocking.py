@@ -7,8 +7,6 @@ any other cluster:
     python examples/blocking.py 'gossip://127.0.0.1:7946/cluster'
 """
 
-from __future__ import annotations
-
 import argparse
 import queue
 

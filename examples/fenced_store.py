@@ -7,8 +7,6 @@ offset. When the first resumes, it cannot know that it was replaced, and only th
 the offset back. The pause is a SIGSTOP, so this does not run on Windows.
 """
 
-from __future__ import annotations
-
 import argparse
 import logging
 import os

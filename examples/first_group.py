@@ -6,8 +6,6 @@ Both run in this process. They form their own cluster unless you pass the addres
     python examples/first_group.py 127.0.0.1:7946
 """
 
-from __future__ import annotations
-
 import argparse
 
 import trio

@@ -6,8 +6,6 @@ Every agent is a member with a skill. To handle a task, it finds a colleague wit
 for help. The main process gives each agent a task, kills one of the processes, and does so again.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import multiprocessing

@@ -7,8 +7,6 @@ The agent is an ordinary program with no test hooks. You can also run the test w
 examples/property_test.py`. Requires the `testing` extra.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import logging

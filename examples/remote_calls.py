@@ -8,8 +8,6 @@ transport as an argument: an HTTP client in production, and `gossipgroups.testin
 Requires the `testing` extra.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import logging

@@ -7,8 +7,6 @@ them (scatter-gather). Whenever `views` shows a change, each worker counts the n
 The property test is in `tests/integration/test_example_properties.py`.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import unicodedata

@@ -9,8 +9,6 @@ This runs a few agents on a simulated network in virtual time, crashes one, and 
 and after, with the failover time. The output is deterministic for a given seed.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections.abc import Iterable, Sequence

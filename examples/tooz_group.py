@@ -7,8 +7,6 @@ another terminal to see this member join and leave:
     python examples/tooz_group.py 'gossip://127.0.0.1:7946/cluster'
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 

@@ -7,8 +7,6 @@ in another terminal to generate events. The program exits after the first leave,
     python examples/tooz_watch.py 'gossip://127.0.0.1:7946/cluster' --seconds 60
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import time

@@ -7,8 +7,6 @@ Each agent passes an order a second to another one, which records it in a shared
 `examples` and `testing` extras.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import logging
