@@ -43,12 +43,10 @@ def inspect_callable(function: Callable[..., object], *, follow_wrapped: bool = 
             info.is_async = inspect.iscoroutinefunction(function)
             info.is_generator = inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function)
     with suppress(Exception):  # many extension functions have no signature
-        # Python 3.12 and 3.13 call this attribute, which a proxy may resolve to the function itself.
-        if not callable(getattr(_without_partials(function), "__signature__", None)):
-            # Annotations may use names that exist only for type checkers, so they must not be evaluated.
-            info.signature = inspect.signature(
-                function, follow_wrapped=follow_wrapped, annotation_format=Format.STRING
-            )
+        # Annotations may use names that exist only for type checkers, so they must not be evaluated.
+        info.signature = inspect.signature(
+            function, follow_wrapped=follow_wrapped, annotation_format=Format.STRING
+        )
     return info
 
 

@@ -156,7 +156,7 @@ def test_exit_is_silent_when_no_thread_can_remove_the_directory_entry(peer):
         def refuse(thread):
             raise RuntimeError("can't start new thread")
 
-        atexit.register(setattr, threading.Thread, "start", refuse)  # as Python does from 3.12
+        atexit.register(setattr, threading.Thread, "start", refuse)  # as at the limit of threads
     """
     assert peer.run(program, url="gossip:///exit-alone") == []
 
@@ -202,7 +202,6 @@ def test_job_and_its_cleanup_may_use_a_pool_of_the_main_thread(peer):
 
 
 @pytest.mark.long
-@pytest.mark.skipif((3, 12) <= sys.version_info < (3, 12, 3), reason="no thread can start at exit")
 def test_warning_if_an_executor_keeps_the_process_running_without_its_jobs(peer):
     process = peer.start("""
         from concurrent.futures import ThreadPoolExecutor
@@ -520,7 +519,6 @@ def test_exit_does_not_wait_for_a_job_whose_loop_has_stopped(peer, end):
 
 @pytest.mark.long
 @needs_fork
-@pytest.mark.skipif((3, 12) <= sys.version_info < (3, 12, 3), reason="refuses threads after the main one")
 @pytest.mark.parametrize(("in_worker", "in_executor"), [(False, False), (True, False), (True, True)])
 def test_first_coordinator_may_start_after_the_main_thread_has_ended(peer, in_worker, in_executor):
     program = f"""

@@ -79,7 +79,7 @@ class EventStreams:
 
 
 def _has_swallowed_cancellation(cancelled_task: asyncio.Task[Any] | None) -> bool:
-    """Return whether the caller is a cancelled task that carries on, as after `wait_for` on Python 3.11."""
+    """Return whether the caller is a cancelled task that has discarded its cancellation."""
     is_that_task = asyncio.current_task() is cancelled_task  # another task may send to many streams
     is_cleaning_up = sys.exception() is not None  # a second cancellation would end its `finally` early
     return is_that_task and not is_cleaning_up

@@ -74,12 +74,12 @@ def _time(real: object = None) -> float:
     return WALL_TIME_AT_ZERO + _monotonic() + (0.0 if offset is None else offset())
 
 
-def _to_nanoseconds(seconds: float) -> int:
-    return round(seconds * 1e9)
-
-
 def _nanoseconds(clock: Callable[[], float], real: object) -> int:
-    return _to_nanoseconds(clock())
+    return round(clock() * 1e9)
+
+
+def _now(kind: type[datetime.datetime], tz: datetime.tzinfo | None = None) -> datetime.datetime:
+    return kind.fromtimestamp(_time(), tz)
 
 
 def _convert_time(real: Any, seconds: float | None = None, /) -> Any:
@@ -113,7 +113,7 @@ _FUNCTIONS: dict[str, Callable[..., Any]] = {
     "time": _time,
     "time_ns": partial(_nanoseconds, _time),
     "clock_gettime": partial(_read_by_id, float),
-    "clock_gettime_ns": partial(_read_by_id, _to_nanoseconds),
+    "clock_gettime_ns": partial(_read_by_id, lambda seconds: round(seconds * 1e9)),
     **dict.fromkeys(("ctime", "gmtime", "localtime"), _convert_time),
     "strftime": _format_time,
     "asctime": lambda real, *moment: real(*moment or [time.localtime()]),
@@ -124,7 +124,7 @@ _FUNCTIONS: dict[str, Callable[..., Any]] = {
 # freezegun may have substituted a subclass.
 _DATETIME, _DATE = (kind for kind in datetime.datetime.__mro__ if kind.__module__.endswith("datetime"))
 _METHODS: dict[tuple[type, str], Callable[..., Any]] = {
-    (_DATETIME, "now"): lambda kind, tz=None: kind.fromtimestamp(_time(), tz),
+    (_DATETIME, "now"): _now,
     (_DATETIME, "utcnow"): lambda kind: kind.fromtimestamp(_time(), datetime.UTC).replace(tzinfo=None),
     (_DATE, "today"): lambda kind: kind.fromtimestamp(_time()),
 }
@@ -166,7 +166,7 @@ def use_virtual_clocks(simulation: VirtualTime) -> None:
     with _lock:
         if simulation in _users:
             return
-        check_clocks(_DATETIME)
+        check_clocks()
         if isinstance(time.time, BuiltinFunctionType):
             load_time_machine()
         _add_clocks()

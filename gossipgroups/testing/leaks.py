@@ -13,14 +13,10 @@ import weakref
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 
-from gossipgroups.testing.references import has_incremental_collector
-
 __tracebackhide__ = True  # pytest shows the program's and the check's frames
 
 YOUNG_COLLECTIONS = 500
 """Collections of the youngest generation after which a run's objects age. It bounds a long run's garbage."""
-YOUNG_OBJECTS = 200_000
-"""The same bound for the incremental collector, in objects, because each of its collections ages them all."""
 
 Main = Callable[[], Awaitable[None]]
 
@@ -36,8 +32,7 @@ class _Cycle:
 def ignoring_leaks(main: Main, has_leaked: Callable[[], bool]) -> Iterator[Main]:
     """Yield a replacement for a simulation's `main`, which the block must run.
 
-    The collectors of Python's versions differ, so a cycle that is older than the run shows whether the young
-    collection has reached all of the run's garbage.
+    A cycle that is older than the run shows whether the young collection has reached all of its garbage.
     """
     held = [_Cycle()]
     oldest_garbage = weakref.ref(held[0])
@@ -59,19 +54,15 @@ def ignoring_leaks(main: Main, has_leaked: Callable[[], bool]) -> Iterator[Main]
 
 @contextmanager
 def _ageing_slowly() -> Iterator[None]:
-    position, raised = (0, YOUNG_OBJECTS) if has_incremental_collector() else (1, YOUNG_COLLECTIONS)
-    before = gc.get_threshold()[position]
-    if before:  # a first threshold of 0 disables the collector
-        _set_threshold(position, max(before, raised))
+    before = gc.get_threshold()[1]
+    _set_second_threshold(max(before, YOUNG_COLLECTIONS))
     try:
         yield
     finally:
         # The program may have set thresholds of its own, and another thread's run may have raised this one.
-        if before < gc.get_threshold()[position] == raised:
-            _set_threshold(position, before)
+        if before < gc.get_threshold()[1] == YOUNG_COLLECTIONS:
+            _set_second_threshold(before)
 
 
-def _set_threshold(position: int, value: int) -> None:
-    thresholds = list(gc.get_threshold())
-    thresholds[position] = value
-    gc.set_threshold(*thresholds)
+def _set_second_threshold(value: int) -> None:
+    gc.set_threshold(gc.get_threshold()[0], value)

@@ -19,11 +19,6 @@ Place = tuple[Callable[[], Any], Callable[[Any], object]]
 """The getter and the setter of a variable."""
 
 
-def has_incremental_collector() -> bool:
-    """Return whether the garbage collector has one young generation instead of two, as in Python 3.14.0."""
-    return sys.version_info >= (3, 14) and gc.get_threshold()[2] == 0
-
-
 def replace_globals(replacements: Mapping[int, object], skipped: Collection[str] = ()) -> set[str]:
     """Replace values by id in every module, which also covers `from time import sleep` and other aliases.
 
@@ -76,7 +71,7 @@ class SavedReferences:
                     if read() is new:
                         write(old)
             # This leaves few young objects, and delays the collection that ages the marker.
-            gc.collect(0 if has_incremental_collector() else 1)
+            gc.collect(1)
             self._marker = []
 
     def _replacement(self, value: Any) -> Any:

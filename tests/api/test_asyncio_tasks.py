@@ -49,29 +49,10 @@ async def test_call_graph_reaches_the_function():
 
     managed = ManagedTask(send_reminders, PATIENCE)
     await asyncio.sleep(1)
-    names, awaited = [], managed.task.get_coro()
-    while hasattr(awaited, "cr_await"):  # as `asyncio.format_call_graph` does from Python 3.14
-        names.append(awaited.cr_frame.f_code.co_name)
-        awaited = awaited.cr_await
+    graph = asyncio.format_call_graph(managed.task)
     managed.cancel()
     await wait_for_tasks([managed])
-    assert "send_reminders" in names
-
-
-@pytest.mark.parametrize("steps", range(8))
-@in_virtual_time
-async def test_wait_for_on_a_backlog_is_cancelled_without_losing_an_item(steps):
-    backlog, taken = asyncio.Queue(), []
-    for number in range(100):
-        backlog.put_nowait(number)
-
-    async def consume():
-        while True:
-            taken.append(await asyncio.wait_for(backlog.get(), 5000))
-
-    # Python 3.12's `wait_for` does not suspend while the queue has items.
-    assert await seconds_to_cancel(consume, after_steps=steps) == 0
-    assert len(taken) + backlog.qsize() == 100
+    assert "send_reminders()" in graph
 
 
 @in_virtual_time

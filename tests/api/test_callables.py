@@ -72,10 +72,8 @@ def autospec(body):
 
 
 def annotated(annotation, body):
-    """Python 3.14 evaluates annotations on demand. Older versions need the future import."""
-    header = "from __future__ import annotations\n" * (sys.version_info < (3, 14))
     names = {"body": body}
-    exec(f"{header}def function(*arguments: {annotation}): return body(*arguments)", names)  # noqa: S102
+    exec(f"def function(*arguments: {annotation}): return body(*arguments)", names)  # noqa: S102
     return names["function"]
 
 

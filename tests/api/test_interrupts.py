@@ -186,7 +186,7 @@ def test_sigint_at_any_line_of_open_coordinator(isolation, check_cleanup):
         try:
             with armed:
                 trio.run(main)
-        except KeyboardInterrupt:  # not `suppress`, which also accepts exception groups since Python 3.12
+        except KeyboardInterrupt:  # not `suppress`, which also accepts exception groups
             pass
         else:
             assert not interrupter.fired, "the interrupt was swallowed"

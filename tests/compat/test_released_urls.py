@@ -63,7 +63,7 @@ OPTIONS = (
     "return_timeout=6",
 )
 TOOZ_URL = "gossip://[::1]:7946,127.0.0.1:7946/blue"
-"""tooz parses URLs with urllib, which since Python 3.11.12 rejects a bracketed host after another host."""
+"""tooz parses URLs with urllib, which rejects a bracketed host after another host."""
 TOOZ_OPTIONS = (*OPTIONS, "timeout=5", "leader=none", "leader=advisory", "locks=file:///var/lock/blue")
 
 

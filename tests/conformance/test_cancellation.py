@@ -177,30 +177,6 @@ def test_system_exit_in_the_event_loop_waits_for_cleanup(host, work, peer):
     program.assert_orderly_end()
 
 
-@on(Asyncio)
-async def test_cancellation_is_not_lost_in_wait_for(host, work):
-    """Python 3.11's `wait_for` discards a cancellation if its result is ready, which here it always is."""
-
-    async def consume():
-        try:
-            steps.append("working")
-            while "give up" not in steps:
-                ready = asyncio.Future()
-                asyncio.get_running_loop().call_soon(lambda ready=ready: ready.done() or ready.set_result(0))
-                await asyncio.wait_for(ready, LIMIT)
-        except asyncio.CancelledError:
-            await asyncio.sleep(CLEANUP)
-            steps.append("cleaned up")
-            raise
-
-    steps = []
-    asyncio.get_running_loop().call_later(LIMIT, steps.append, "give up")
-    async with host.open("a") as a:
-        await start_work(host, a, work, consume)
-        await host.until(lambda: steps)
-    assert steps == ["working", "cleaned up"]
-
-
 @pytest.mark.long
 @on(Asyncio)
 async def test_discarded_cancellation_is_repeated_but_slow_cleanup_is_not_interrupted(host):
@@ -256,19 +232,15 @@ async def during_own_timeout(ready):
                 await asyncio.sleep(LIMIT)
 
 
-async def after_failed_task_group(ready):
-    async def fail():
-        await asyncio.sleep(0)
-        raise ValueError
-
-    with suppress(ExceptionGroup):  # before Python 3.13, this leaves `Task.cancelling` at 1
-        async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(fail())
+async def after_discarded_cancellation(ready):
+    asyncio.current_task().cancel()
+    with suppress(asyncio.CancelledError):  # this leaves `Task.cancelling` at 1
+        await asyncio.sleep(LIMIT)
     ready.set()
     await asyncio.sleep(LIMIT)
 
 
-@pytest.mark.parametrize("step", [during_own_timeout, after_failed_task_group])
+@pytest.mark.parametrize("step", [during_own_timeout, after_discarded_cancellation])
 @on(Asyncio)
 async def test_work_is_cancelled_although_it_has_cancelled_itself(host, work, step):
     async def function():

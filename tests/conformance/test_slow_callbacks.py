@@ -139,7 +139,7 @@ async def test_no_call_starts_after_the_program_has_cancelled_all_tasks(host):
 async def test_cancellation_that_a_call_has_handled_does_not_reach_the_next(host, monkeypatch):
     async def connect(event):
         log.append(event.member_id)
-        if event.member_id == "x":  # as a task group does before Python 3.13, if a child fails
+        if event.member_id == "x":
             asyncio.current_task().cancel()
             with suppress(asyncio.CancelledError):
                 await asyncio.sleep(1)

@@ -6,7 +6,6 @@ Importing the SDKs takes seconds, so the processes are forked from a server that
 from __future__ import annotations
 
 import asyncio
-import ctypes
 import multiprocessing
 import os
 import pkgutil
@@ -27,7 +26,6 @@ from tests.support.process import spawned
 from tests.support.waiting import LIMIT, wait_until
 
 ROOT = Path(__file__).parents[2]
-CLONE_NEWNET = 0x40000000
 NEAR, FAR = "10.0.0.1", "10.0.0.2"
 SEED = f"{NEAR}:7946"
 CLUSTER = "sdks"
@@ -45,9 +43,8 @@ def url_on(address):
 
 
 def run_on_host(namespace, program, *arguments):
-    with open(f"/run/netns/{namespace}") as file:  # os.setns needs Python 3.12
-        if ctypes.CDLL(None, use_errno=True).setns(file.fileno(), CLONE_NEWNET):
-            raise OSError(ctypes.get_errno(), f"cannot enter the network namespace {namespace}")
+    with open(f"/run/netns/{namespace}") as file:
+        os.setns(file, os.CLONE_NEWNET)
     os.environ.update(KEY)
     asyncio.run(pkgutil.resolve_name(program)(*arguments))
 

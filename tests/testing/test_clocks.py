@@ -167,11 +167,8 @@ def test_search_holds_no_tuple_while_another_thread_could_run(item):
 )
 def test_build_is_refused_by_name_if_its_clocks_cannot_be_replaced(backend, settings, build, monkeypatch):
     monkeypatch.setattr(sysconfig, "get_config_var", (sysconfig.get_config_vars() | settings).get)
-    if build == "debug" and sys.version_info < (3, 13):
-        assert result_after(1, WALL_CLOCKS["now"], backend) == EPOCH + 1
-    else:
-        with pytest.raises(InvalidValue, match=f"cannot simulate time on a {build} build of Python 3"):
-            result_after(1, int, backend)
+    with pytest.raises(InvalidValue, match=f"cannot simulate time on a {build} build of Python 3"):
+        result_after(1, int, backend)
 
 
 @async_backends

@@ -120,8 +120,7 @@ def fail():
 
 def fail_to_start_a_thread():
     with SimulatedNetwork(), pytest.MonkeyPatch.context() as patch:
-        name = "_start_joinable_thread" if sys.version_info >= (3, 13) else "_start_new_thread"
-        patch.setattr(threading, name, lambda *args, **kwargs: 1 / 0)
+        patch.setattr(threading, "_start_joinable_thread", lambda *args, **kwargs: 1 / 0)
         with pytest.raises(ZeroDivisionError):
             threading.Thread().start()
 

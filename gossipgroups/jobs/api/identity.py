@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import linecache
-import re
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import suppress
@@ -15,9 +14,6 @@ from typing import Any
 from gossipgroups.introspection import name_of
 from gossipgroups.jobs.rules.clashes import make_fingerprint
 from gossipgroups.jobs.runtime.calls import Identity
-
-_COMPREHENSION = re.compile(r"<(list|set|dict)comp>\.")
-"""Part of a qualified name only before Python 3.12."""
 
 
 def identify(function: Callable[..., Any], keys: object) -> Identity:
@@ -56,7 +52,7 @@ def _fingerprint_of(function: Any) -> bytes:
         definition = owner if issubclass(type(owner), type) else type(owner)
         name = f"{name_of(definition)}.{name.rpartition('.')[2]}"
     package, _, module = _module_of(definition).rpartition(".")
-    name = f"{module}:{_COMPREHENSION.sub('', name)}"
+    name = f"{module}:{name}"
     if type(function) is FunctionType and function.__code__.co_name == "<lambda>":
         return make_fingerprint(name, package, *_locate(function.__code__))
     return make_fingerprint(name, package)

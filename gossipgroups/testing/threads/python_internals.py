@@ -28,10 +28,8 @@ import trio
 from gossipgroups.errors import InvalidValue
 from gossipgroups.stacks import package_of
 
-VERSIONS = ((3, 11), (3, 12), (3, 13), (3, 14), (3, 15))
-"""The releases that pass `tests/testing/test_threads.py`."""
-STATIC_BUILTIN = 1 << 1
-"""The flag of the types that `PyType_Modified` asserts it never sees. `datetime` has it from Python 3.13."""
+VERSION = (3, 15)
+"""The release that passes `tests/testing/test_threads.py`."""
 
 new_lock, RLock, start_new_thread = _thread.allocate_lock, _thread.RLock, _thread.start_new_thread
 LockType = _thread.LockType
@@ -44,24 +42,24 @@ GETADDRINFO = (_socket, "getaddrinfo")
 def check_python() -> None:
     """Raise `InvalidValue` unless threads can be simulated on this interpreter."""
     is_free_threaded = bool(sysconfig.get_config_var("Py_GIL_DISABLED"))
-    if sys.implementation.name != "cpython" or sys.version_info[:2] not in VERSIONS or is_free_threaded:
+    if sys.implementation.name != "cpython" or sys.version_info[:2] != VERSION or is_free_threaded:
         found = "{} {}.{}".format(sys.implementation.name, *sys.version_info)
         if is_free_threaded:
             found += "t"
-        supported = "{}.{} to {}.{}".format(*VERSIONS[0], *VERSIONS[-1])
+        supported = "{}.{}".format(*VERSION)
         raise InvalidValue(
             f"cannot simulate threads on {found}, because that depends on the interpreter's internals; run "
             f"this test on CPython {supported} with the GIL, or upgrade gossipgroups"
         )
 
 
-def check_clocks(datetime: type) -> None:
-    """Raise `InvalidValue` unless the clocks, including those of this class, can be replaced safely."""
+def check_clocks() -> None:
+    """Raise `InvalidValue` unless the clocks can be replaced safely."""
     setting = sysconfig.get_config_var
     has_assertions = setting("Py_DEBUG") or "--with-assertions" in (setting("CONFIG_ARGS") or "")
     if setting("Py_GIL_DISABLED"):
         build, reason = "free-threaded", "only the GIL protects other threads from the search for clocks"
-    elif has_assertions and datetime.__flags__ & STATIC_BUILTIN:
+    elif has_assertions:
         build, reason = "debug", "replacing datetime.now would fail one of its assertions"
     else:
         return

@@ -15,7 +15,7 @@ from gossipgroups.protocol.ids import Address
 from gossipgroups.transport.udp.binding import prefer_stable_address
 from gossipgroups.transport.udp.interface import family
 
-# From linux/in.h. The socket module has it from Python 3.12 on.
+# From linux/in.h. The socket module lacks it if Python was built with old headers.
 _IP_BIND_ADDRESS_NO_PORT = 24
 KEEPALIVE_SECONDS = 300
 """Below the time after which a cloud firewall forgets an idle connection, and would drop its closure."""

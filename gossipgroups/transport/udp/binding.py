@@ -13,9 +13,8 @@ from gossipgroups.protocol.ids import Address, pack_address
 from gossipgroups.transport.udp.interface import RECEIVE_BUFFER, Datagrams, family
 from gossipgroups.transport.udp.kernel import KernelDatagrams
 
-# From linux/in.h. The socket module has them from Python 3.14 on.
+# From linux/in.h and linux/in6.h. The socket module does not have them.
 IP_MTU_DISCOVER, IP_PMTUDISC_DONT = 10, 0
-# From linux/in6.h. The socket module does not have them.
 _IPV6_ADDR_PREFERENCES, _IPV6_PREFER_SRC_PUBLIC = 72, 2
 
 

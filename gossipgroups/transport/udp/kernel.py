@@ -23,13 +23,13 @@ _MAX_READ = 65_535
 """The maximum UDP datagram size. A smaller buffer saves nothing, and causes errors on Windows."""
 _SEND_TRIES = 3
 
-# From linux/in.h, linux/in6.h and linux/errqueue.h; the socket module does not name them before 3.14.
-_IP_RECVERR = 11
-_IPV6_RECVERR = 25
+# From linux/errqueue.h.
 EXTENDED_ERROR = struct.Struct("=IBBBBII")  # errno, origin, type, code, pad, info, data
 ORIGIN_ICMP = 2
 ORIGIN_ICMP6 = 3
-ERROR_MESSAGES = ((socket.IPPROTO_IP, _IP_RECVERR), (socket.IPPROTO_IPV6, _IPV6_RECVERR))
+ERROR_MESSAGES: tuple[tuple[int, int], ...] = ()
+if sys.platform == "linux":
+    ERROR_MESSAGES = ((socket.IPPROTO_IP, socket.IP_RECVERR), (socket.IPPROTO_IPV6, socket.IPV6_RECVERR))
 ERROR_SPACE = 256  # an extended error and an IPv6 address take 64 bytes with their header
 
 

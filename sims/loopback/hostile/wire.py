@@ -6,7 +6,7 @@ enters the namespace to create it, leaving the rest of the process unaffected.
 
 from __future__ import annotations
 
-import ctypes
+import os
 import socket
 import struct
 import threading
@@ -17,7 +17,6 @@ from typing import NamedTuple
 from gossipgroups.protocol.ids import Address
 
 NAMESPACES = Path("/run/netns")
-_CLONE_NEWNET = 0x40000000
 _ETH_P_ALL = 3
 _ETHERNET = 14
 """Ethernet header size. The last two bytes are the EtherType."""
@@ -45,8 +44,7 @@ def create_in_namespace(namespace: str | None, make: Callable[[], socket.socket]
     def work() -> None:
         try:
             with (NAMESPACES / namespace).open() as file:
-                if ctypes.CDLL(None, use_errno=True).setns(file.fileno(), _CLONE_NEWNET):
-                    raise OSError(ctypes.get_errno(), f"cannot enter namespace {namespace}")
+                os.setns(file, os.CLONE_NEWNET)
             made.append(make())
         except OSError as error:
             failed.append(error)

@@ -63,7 +63,7 @@ def package_of(frame):
 class System(ModuleType):
     """The class of `sys`, whose platform depends on who reads it."""
 
-    _platform = vars(sys).pop("platform")  # if it stayed, Python 3.14 would soon bypass the property
+    _platform = vars(sys).pop("platform")  # if it stayed, Python would soon bypass the property
 
     def __new__(cls, *args):
         return ModuleType(*args)  # importlib creates every module by calling the class of `sys`

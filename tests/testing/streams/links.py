@@ -3,7 +3,6 @@
 One trio task can use the sockets of both hosts, so that a test reads as a single script.
 """
 
-import ctypes
 import os
 import socket
 import struct
@@ -17,7 +16,6 @@ from gossipgroups.testing import SimulatedNetwork
 
 ADDRESSES = {"client": "10.0.0.1", "server": "10.0.0.2"}
 SERVER = (ADDRESSES["server"], 80)
-CLONE_NEWNET = 0x40000000
 NUMBERS = {"TCP_NOTSENT_LOWAT": 25}
 """Of the options whose names some builds of Python lack."""
 
@@ -75,8 +73,7 @@ class RealLink(Link):
     async def socket(self, host):
         def create():
             with open(f"/run/netns/{self._hosts[host].name}") as namespace:
-                libc = ctypes.CDLL(None, use_errno=True)
-                assert libc.setns(namespace.fileno(), CLONE_NEWNET) == 0, os.strerror(ctypes.get_errno())
+                os.setns(namespace, os.CLONE_NEWNET)
             return socket.socket()
 
         with ThreadPoolExecutor(1) as thread:  # a namespace applies to one thread, which then ends
