@@ -1,7 +1,5 @@
 """The result of `ask`, and the target of `ask_owner`."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from types import GenericAlias
 from typing import TYPE_CHECKING, Any

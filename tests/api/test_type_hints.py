@@ -1,4 +1,8 @@
-"""Frameworks that build tools or routes from a function read its annotations at run time."""
+"""Frameworks that build tools or routes from a function read its annotations at run time.
+
+A module with a generic class must not use `from __future__ import annotations`, because `get_type_hints`
+cannot resolve the class's type parameters in the strings of its methods.
+"""
 
 import inspect
 import typing
@@ -21,7 +25,7 @@ def public_functions(module):
                 yield member
 
 
-@pytest.mark.parametrize("package", ["", ".plan", ".testing", ".tooz", ".web"])
+@pytest.mark.parametrize("package", ["", ".calling", ".plan", ".testing", ".tooz", ".web"])
 def test_annotations_of_public_functions_can_be_evaluated(package):
     hints = list(map(typing.get_type_hints, public_functions(import_module(f"gossipgroups{package}"))))
     assert any(hints)
