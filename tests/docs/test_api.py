@@ -5,6 +5,7 @@
 
 import inspect
 import re
+from annotationlib import Format
 from dataclasses import fields
 from typing import get_args
 
@@ -55,7 +56,7 @@ def members_of(cls):
 
 def signature_of(function):
     """Return the signature without the parameters' annotations."""
-    found = inspect.signature(function)
+    found = inspect.signature(function, annotation_format=Format.STRING)
     return found.replace(
         parameters=[each.replace(annotation=each.empty) for each in found.parameters.values()]
     )

@@ -8,8 +8,8 @@ import pytest
 
 from gossipgroups.testing import Crash, Schedule, Wait
 
-THRESHOLDS = (700, 10, 10)
-"""The smallest defaults of any Python."""
+THRESHOLDS = (2000, 10, 10)
+"""The defaults of Python, which conftest.py raises."""
 
 
 class Client:
@@ -49,7 +49,7 @@ def crash_a_client(work=lambda: None):
 
 def allocate():
     """With the default thresholds, this would move the client to the oldest generation."""
-    return [[] for _ in range(20_000)]
+    return [[] for _ in range(60_000)]
 
 
 @pytest.mark.long
