@@ -96,6 +96,8 @@ def public_bases(cls: griffe.Class, public: griffe.Module) -> set[str]:
         for base in ancestor.bases
     }
     foreign = {path for path in named if path.partition(".")[0] not in cls.modules_collection}
+    if any(ancestor.type_parameters for ancestor in (cls, *cls.mro())):
+        foreign.add("typing.Generic")  # Python adds it
     return foreign | {path for path, member in public.members.items() if member.canonical_path in ancestors}
 
 
