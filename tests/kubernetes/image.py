@@ -42,7 +42,7 @@ def build(commit):
 
 def _compile_bytecode():
     """Fill a cache that all pods share, because they may not write to the installed packages."""
-    imports = "import gossipgroups.cli.node.run, gossipgroups.coordinator, uvicorn, worker"
+    imports = "import gossipgroups.cli.node.run, uvicorn, worker; from gossipgroups import Coordinator"
     subprocess.run([sys.executable, "-c", imports], cwd=WORKING_DIRECTORY, env=environment(), check=True)
     run("chmod", "-R", "a+w", _BYTECODE)
 
