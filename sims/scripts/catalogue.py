@@ -90,6 +90,9 @@ SCRIPTS = {
             60,
             "--nodes 4 --rounds 1 --drain 2 --window 5 --hold 2",
         ),
+        "sims.interfaces": Script(
+            "each feature beside a baseline", 4 * MINUTE, 60, "--size small --rounds 1"
+        ),
         "sims.calling": Script(
             "calls, beside httpx2 and HAProxy", 12 * MINUTE, 60, "--batches 5 --rounds 1 --seconds 3"
         ),

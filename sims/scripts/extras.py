@@ -11,7 +11,10 @@ REQUIREMENTS = {
     "hypothesis": "-e '.[sims,testing]'",
     **dict.fromkeys(("httpx2", "uvicorn"), "-e '.[calling,sims]'"),
     "tooz": "-e '.[sims,tooz]'",
+    **dict.fromkeys(("prometheus_client", "starlette"), "-e '.[sims,web]'"),
     "atheris": "atheris",
+    "kinship": "kinship",
+    "redis": "redis",
 }
 """The arguments of `pip install` for each package that a script can lack."""
 

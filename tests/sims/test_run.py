@@ -521,6 +521,8 @@ def test_every_script_is_listed() -> None:
         "sims.calling.responder",
         "sims.calling.sealing",
         "sims.calling.traffic",
+        "sims.interfaces.section",
+        "sims.interfaces.services",
         "sims.processes.worker",
         "sims.loopback.flooder",
         "sims.nemesis.worker",

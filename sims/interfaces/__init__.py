@@ -1,0 +1,1 @@
+"""Times each feature through each interface, beside a baseline; see `README.md`."""

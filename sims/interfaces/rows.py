@@ -1,0 +1,49 @@
+"""One comparison with its samples, and the table of a section."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from statistics import median, quantiles
+
+from gossipgroups.simulator.tables import Cell, Table, shown
+from sims.interfaces.subjects import Section
+
+CPU, ELAPSED, VIRTUAL = "CPU", "elapsed", "virtual"
+"""The measures that are in seconds."""
+BYTES, INSTRUCTIONS = "bytes", "instructions"
+TIME_UNITS = ((1.0, "s"), (1e-3, "ms"), (1e-6, "µs"))
+BYTE_UNITS = ((2.0**20, "MiB"), (2.0**10, "KiB"), (1.0, "B"))
+UNITS = {BYTES: BYTE_UNITS, INSTRUCTIONS: ((1e6, "million"),)}
+
+
+@dataclass(frozen=True, slots=True)
+class Row:
+    """A comparison. `ours` and `theirs` have one sample for each round."""
+
+    what: str
+    measure: str
+    ours: list[float]
+    baseline: str
+    theirs: list[float]
+
+    def cells(self) -> tuple[Cell, ...]:
+        """A machine's speed drifts, so the ratio is the median of the ratios within each round."""
+        ratios = [ours / theirs for ours, theirs in zip(self.ours, self.theirs, strict=True)]
+        spread = None
+        if len(ratios) > 1:
+            low, _, high = quantiles(ratios, method="inclusive")
+            spread = f"{shown(low)} to {shown(high)}"
+        ours, theirs = self._format_median(self.ours), self._format_median(self.theirs)
+        return self.what, self.measure, ours, self.baseline, theirs, median(ratios), spread
+
+    def _format_median(self, samples: list[float]) -> str:
+        value = median(samples)
+        units = UNITS.get(self.measure, TIME_UNITS)
+        scale, unit = next((entry for entry in units if value >= entry[0]), units[-1])
+        return f"{shown(value / scale)} {unit}"
+
+
+def table(section: Section, rows: Iterable[Row]) -> Table:
+    columns = (section.heading, "measure", "ours", "baseline", "theirs", "ratio", "quartiles")
+    return Table(section.title, columns, tuple(row.cells() for row in rows))

@@ -1,0 +1,38 @@
+"""The sections of the benchmark. Each is a module of this package, whose `measure` yields its rows."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+
+class Section(NamedTuple):
+    """What is known of a section without importing it, because its packages may be missing."""
+
+    title: str
+    heading: str
+    """Of the table's first column. It is unique, because the manual's tables are found by their headers."""
+    packages: tuple[str, ...] = ()
+    programs: tuple[str, ...] = ()
+
+
+_REDIS = ("redis-server",)
+_HTTP = ("httpx2", "uvicorn")
+
+SECTIONS = {
+    "summary": Section("The main ratios", "what", ("kinship", "redis", "tooz"), (*_REDIS, "valgrind")),
+    "start": Section("The start of a process", "start", ("kinship", "redis", "tooz"), _REDIS),
+    "instructions": Section("A start, beside the last release", "process", programs=("valgrind",)),
+    "idle": Section("An idle process", "idle process", ("kinship",)),
+    "reads": Section("Reads and owners", "read", ("kinship", "redis", "tooz"), _REDIS),
+    "changes": Section("Joins, leaves and updates", "change", ("redis", "tooz"), _REDIS),
+    "growth": Section("Many groups, streams and watches", "operation"),
+    "messages": Section("Asks on loopback", "ask", ("redis",), _REDIS),
+    "pacing": Section("Concurrent asks of one node, in virtual time", "burst"),
+    "encryption": Section("Encrypted and plain traffic", "traffic"),
+    "calls": Section("Calls through a transport", "call", _HTTP),
+    "server": Section("Sealed and plain servers", "request", _HTTP),
+    "jobs": Section("Jobs", "job", ("kinship",)),
+    "web": Section("Web endpoints", "endpoint", ("httpx2", "prometheus_client", "starlette")),
+    "commands": Section("Commands", "command", programs=("serf",)),
+    "simulation": Section("Simulations", "simulation"),
+}
