@@ -316,7 +316,6 @@ def run_in_virtual_time(seed: int, main: Callable[[], Awaitable[None]]) -> None:
         cleanup.callback(random.setstate, random.getstate())
         random.seed(seed)
         share_hypothesis_example(cleanup)
-        # Created lazily, because in trio 0.29 a new clock reconfigures the caller's run.
         _outside_event_loop(lambda: trio.run(main, clock=MockClock(autojump_threshold=0)))
 
 
