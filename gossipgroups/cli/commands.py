@@ -6,16 +6,33 @@ importing those takes longer than the command itself.
 
 from __future__ import annotations
 
+__lazy_modules__ = [
+    "gossipgroups.cli.ask",
+    "gossipgroups.cli.check.command",
+    "gossipgroups.cli.demo.run",
+    "gossipgroups.cli.forget",
+    "gossipgroups.cli.node.on_change",
+    "gossipgroups.cli.node.run",
+    "gossipgroups.cli.query.show",
+    "gossipgroups.cli.query.watch",
+]
+
 import json
 import logging
 import sys
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from gossipgroups import __version__
+from gossipgroups.cli.ask import Query, run_ask
+from gossipgroups.cli.check.command import check as run_check
+from gossipgroups.cli.demo.run import run_demo
+from gossipgroups.cli.forget import forget as run_forget
 from gossipgroups.cli.keys import keygen, keys
+from gossipgroups.cli.node.on_change import Command, split_command
+from gossipgroups.cli.node.run import NodeSettings, run_node
 from gossipgroups.cli.options import (
     Connection,
     as_json_option,
@@ -27,6 +44,8 @@ from gossipgroups.cli.options import (
     shared_flags,
 )
 from gossipgroups.cli.plan_command import plan
+from gossipgroups.cli.query.show import show_groups, show_jobs, show_members, show_nodes
+from gossipgroups.cli.query.watch import watch_nodes
 from gossipgroups.cli.running import INTERRUPTED, reported_errors, run_async, usage_errors
 from gossipgroups.cli.simulate_command import simulate
 from gossipgroups.discovery.environment import default_member_id
@@ -34,9 +53,6 @@ from gossipgroups.discovery.key_source import LITERAL_KEY_ERROR
 from gossipgroups.errors import without_password
 from gossipgroups.parsing import parse_duration, parse_timeout
 from gossipgroups.protocol.keys import looks_like_key
-
-if TYPE_CHECKING:
-    from gossipgroups.cli.node.on_change import Command
 
 _CONTEXT_SETTINGS = {"help_option_names": ["-h", "--help"], "max_content_width": 100}
 
@@ -131,8 +147,6 @@ def demo(nodes: int, preset: str, http: str | None, as_json: bool) -> None:
       gossipgroups demo --nodes 12
       gossipgroups demo --json
     """  # noqa: D301  (click needs the literal \b)
-    from gossipgroups.cli.demo.run import run_demo  # noqa: PLC0415
-
     run_async(lambda: run_demo(nodes, preset, http, as_json))
 
 
@@ -238,8 +252,6 @@ def node(  # noqa: PLR0913  (one argument per option)
     if on_change is not None and not (groups or watched):
         raise click.UsageError("--on-change requires --group or --watch")
     command = _parse_on_change(on_change, on_change_timeout, on_change_interval, connection)
-    from gossipgroups.cli.node.run import NodeSettings, run_node  # noqa: PLC0415
-
     settings = NodeSettings(
         member_id=member_id if member_id is not None else default_member_id(),
         groups=tuple(dict.fromkeys(groups)),
@@ -263,8 +275,6 @@ def _parse_on_change(
             if value is not None:
                 raise click.UsageError(f"--on-change-{name} requires --on-change")
         return None
-    from gossipgroups.cli.node.on_change import Command, split_command  # noqa: PLC0415
-
     with usage_errors():
         limit = parse_timeout(60 if timeout is None else timeout, "--on-change-timeout")
         pause = parse_duration(0 if interval is None else interval, "--on-change-interval")
@@ -277,8 +287,6 @@ def _parse_on_change(
 @as_json_option
 def groups(selector: str | None, connection: Connection, as_json: bool) -> None:
     """List the groups in a cluster and their members."""
-    from gossipgroups.cli.query.show import show_groups  # noqa: PLC0415
-
     with reported_errors():
         show_groups(connection, selector, as_json)
 
@@ -290,8 +298,6 @@ def groups(selector: str | None, connection: Connection, as_json: bool) -> None:
 @as_json_option
 def members(group: str, selector: str | None, connection: Connection, as_json: bool) -> None:
     """Print the members of GROUP, with their nodes and capabilities."""
-    from gossipgroups.cli.query.show import show_members  # noqa: PLC0415
-
     with reported_errors():
         show_members(connection, selector, group, as_json)
 
@@ -311,12 +317,8 @@ def nodes(
     if watch:
         if as_json:
             raise click.UsageError("--watch does not support --json; use 'gossipgroups node --json' instead")
-        from gossipgroups.cli.query.watch import watch_nodes  # noqa: PLC0415
-
         with reported_errors():
             watch_nodes(connection, selector, which)
-    from gossipgroups.cli.query.show import show_nodes  # noqa: PLC0415
-
     with reported_errors():
         show_nodes(connection, selector, which, as_json)
 
@@ -335,8 +337,6 @@ def jobs(
     Jobs that need attention, such as those that nobody runs, come first. If jobs wait for absent hosts, a
     line on standard error names those.
     """
-    from gossipgroups.cli.query.show import show_jobs  # noqa: PLC0415
-
     with reported_errors():
         show_jobs(connection, selector, group, show_all=show_all, as_json=as_json)
 
@@ -364,9 +364,7 @@ def forget(*, names: tuple[str, ...], selector: str | None, **flags: Any) -> Non
     if len(urls) > 1 or not nodes:
         raise click.UsageError("specify at least one node or host to forget, and at most one URL")
     connection = read_connection(urls[0] if urls else None, flags, observes=True)
-    from gossipgroups.cli.forget import forget  # noqa: PLC0415
-
-    run_async(lambda: forget(nodes, connection, selector))
+    run_async(lambda: run_forget(nodes, connection, selector))
 
 
 @gossipgroups.command()
@@ -416,8 +414,6 @@ def ask(  # noqa: PLR0913  (one per flag)
     if url is None and value is not None and value.lower().startswith("gossip:"):
         value, url = None, value
     connection = read_guest_connection(url, flags)
-    from gossipgroups.cli.ask import Query, run_ask  # noqa: PLC0415
-
     with usage_errors():
         seconds = parse_timeout(timeout, "--timeout")
         query = Query(
@@ -442,9 +438,7 @@ def check(selector: str | None, connection: Connection, as_json: bool, no_ports:
       gossipgroups check
       gossipgroups check --seeds 192.0.2.7:7946,192.0.2.8:7946 --cluster prod --keys cluster.keys
     """  # noqa: D301  (click needs the literal \b)
-    from gossipgroups.cli.check.command import check  # noqa: PLC0415
-
-    run_async(lambda: check(connection, selector, as_json, tests_ports=not no_ports))
+    run_async(lambda: run_check(connection, selector, as_json, tests_ports=not no_ports))
 
 
 for _command in (plan, simulate, keygen, keys):

@@ -5,6 +5,13 @@ Only `keygen` without a file prints a key. The other commands print key ids, whi
 
 from __future__ import annotations
 
+# JSON needs no rich, and a key file needs no query.
+__lazy_modules__ = [
+    "gossipgroups.cli.console",
+    "gossipgroups.cli.query.show",
+    "gossipgroups.cli.query.sources",
+]
+
 import json
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -14,7 +21,10 @@ from typing import Any
 
 import click
 
+from gossipgroups.cli.console import open_console, table
 from gossipgroups.cli.options import Connection, as_json_option, ask_option, read_connection, shared_flags
+from gossipgroups.cli.query.show import print_rows
+from gossipgroups.cli.query.sources import choose_source
 from gossipgroups.cli.running import reported_errors
 from gossipgroups.discovery.key_source import KeyFile
 from gossipgroups.errors import name_list
@@ -147,8 +157,6 @@ def _list_keys(path: str, as_json: bool) -> None:
     if as_json:
         print(json.dumps([{"key_id": key_id, "seals": index == 0} for index, key_id in enumerate(ids)]))
     else:
-        from gossipgroups.cli.console import open_console, table  # noqa: PLC0415  (JSON needs no rich)
-
         open_console().print(table(("key", "use"), rows))
 
 
@@ -165,9 +173,6 @@ class _KeyUsage:
 
 def _show_keys(connection: Connection, selector: str | None, as_json: bool) -> None:
     """Print which live nodes have each key, and which dead nodes a missing key may have cut off."""
-    from gossipgroups.cli.query.show import print_rows  # noqa: PLC0415
-    from gossipgroups.cli.query.sources import choose_source  # noqa: PLC0415
-
     nodes = choose_source(connection, selector, with_dead=True).read("nodes")
     live = [node for node in nodes if node["live"]]
     dead = _dead_without_successor(nodes, live)

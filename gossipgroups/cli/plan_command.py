@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+__lazy_modules__ = ["gossipgroups.cli.plan"]
+
 from typing import Any
 
 import click
 
 from gossipgroups.cli.options import as_json_option, set_option
+from gossipgroups.cli.plan import show_plan
 from gossipgroups.cli.running import usage_errors
 from gossipgroups.config import PRESETS
 
@@ -55,7 +58,5 @@ def plan(**flags: Any) -> None:
       gossipgroups plan --nodes 500 --loss 1% --preset wan --latency 80ms
       gossipgroups plan --nodes 32 --set probe_period=0.5 --set probe_timeout=0.25 --json
     """  # noqa: D301  (click needs the literal \b)
-    from gossipgroups.cli.plan import show_plan  # noqa: PLC0415
-
     with usage_errors():
         show_plan(**flags)

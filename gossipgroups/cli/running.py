@@ -5,6 +5,9 @@ User and network errors are printed on one line, with exit status 1. A traceback
 
 from __future__ import annotations
 
+# Local queries need no trio.
+__lazy_modules__ = ["trio"]
+
 import os
 import sys
 from collections.abc import Awaitable, Callable, Iterator
@@ -12,6 +15,7 @@ from contextlib import contextmanager
 from typing import NoReturn
 
 import click
+import trio
 
 from gossipgroups.errors import GossipError, SeedsUnreachable, describe_unreachable, first_exception
 
@@ -23,8 +27,6 @@ FLAGS = {"join_timeout": "--join-timeout", "bind='0.0.0.0:0'": "--bind 0.0.0.0:0
 
 def run_async(main: Callable[[], Awaitable[int]]) -> NoReturn:
     """Run an async function with trio, and exit with the status that it returns."""
-    import trio  # noqa: PLC0415  (local queries do not need it)
-
     with reported_errors():
         sys.exit(trio.run(main))
 
