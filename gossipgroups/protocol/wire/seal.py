@@ -111,7 +111,7 @@ class KeyedSeal:
 
     def __init__(self, cluster: str, ring: KeyRing, entropy: Entropy) -> None:
         """Raise `InvalidValue` if the cipher is unavailable."""
-        # Imported lazily, which saves 10 MB of memory in programs without keys.
+        # Imported here, because simulations and commands use the protocol without the cipher.
         from cryptography.exceptions import InvalidTag, UnsupportedAlgorithm  # noqa: PLC0415
         from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305  # noqa: PLC0415
 
