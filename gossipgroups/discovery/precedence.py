@@ -9,6 +9,7 @@ import os
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from types import MappingProxyType
+from typing import NamedTuple
 
 from gossipgroups.config import Config
 from gossipgroups.discovery.environment import VARIABLES, check_unread_variables, read_environment
@@ -33,8 +34,7 @@ class FormerCluster:  # until 0.11.0
     """The variables among them, as "NAME=value"."""
 
 
-@dataclass(frozen=True, slots=True)
-class Resolved:
+class Resolved(NamedTuple):
     """The settings from all sources. `url` has them as if a single URL had given them."""
 
     url: GossipUrl

@@ -99,7 +99,7 @@ class SystemResolver:
 SYSTEM: Resolver = SystemResolver()
 
 
-@dataclass
+@dataclass(eq=False, repr=False)
 class _Lookup:
     """The state of one seed, SRV target or seed function."""
 

@@ -25,7 +25,7 @@ class TooManyHungCalls(RuntimeError):
         super().__init__(f"{count} earlier calls still hang, so no more are made until one returns")
 
 
-@dataclass(eq=False)
+@dataclass(eq=False, repr=False)
 class _Lookup:
     key: object
     is_abandoned: bool = False

@@ -48,13 +48,13 @@ class RecentCalls(NamedTuple):
     """The members that get no calls from some caller, because it cannot open a connection to them."""
 
 
-@dataclass(slots=True)
+@dataclass(eq=False, repr=False, slots=True)
 class _MemberCounts:
     totals: dict[Outcome, int] = field(default_factory=lambda: dict.fromkeys(OUTCOMES, 0))
     recent: deque[Outcome] = field(default_factory=lambda: deque(maxlen=MAX_RECENT))
 
 
-@dataclass(slots=True)
+@dataclass(eq=False, repr=False, slots=True)
 class _GroupCounts:
     attempts: dict[str, _MemberCounts] = field(default_factory=dict)
     no_member: int = 0

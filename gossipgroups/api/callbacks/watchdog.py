@@ -16,7 +16,7 @@ PATIENCE = 10.0
 """Seconds for which events may go unhandled before a warning."""
 
 
-@dataclass(slots=True)
+@dataclass(eq=False, repr=False, slots=True)
 class PlainCall:
     """A call of a callback in the thread that creates this object, which other threads can inspect."""
 

@@ -41,23 +41,20 @@ from gossipgroups.protocol.swim.holder_checks import HolderChecks
 from gossipgroups.protocol.wire.messages import ROOT, Scope
 
 
-@dataclass(frozen=True, slots=True)
-class Applied:
+class Applied(NamedTuple):
     """The operation was accepted and applied to the local state."""
 
     number: int
 
 
-@dataclass(frozen=True, slots=True)
-class Done:
+class Done(NamedTuple):
     """The operation's changes were reported. `converged` is false if a deadline expired first."""
 
     number: int
     converged: bool
 
 
-@dataclass(frozen=True, slots=True)
-class Refused:
+class Refused(NamedTuple):
     """The operation failed without effect, or a join lost its member id to another node."""
 
     number: int
@@ -74,7 +71,7 @@ class _Queued(NamedTuple):
     command: Command
 
 
-@dataclass(slots=True)
+@dataclass(eq=False, repr=False, slots=True)
 class _InFlight:
     """An operation that has been applied but has not completed."""
 

@@ -11,7 +11,7 @@ from gossipgroups.protocol.swim.live import LiveSet
 from gossipgroups.protocol.wire.messages import ROOT, WHOLE, Scope
 
 
-@dataclass(slots=True)
+@dataclass(eq=False, repr=False, slots=True)
 class ScopeProgress:
     """The convergence state of one scope."""
 

@@ -14,9 +14,8 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
 from hashlib import blake2b
-from typing import Any
+from typing import Any, NamedTuple
 
 from gossipgroups.protocol.ids import encode_name
 from gossipgroups.protocol.packing import pack
@@ -39,8 +38,7 @@ _REBUILD_FACTOR = 2
 Key = tuple[Any, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class Limits:
+class Limits(NamedTuple):
     """The maximum number of registers of each kind. Only tests override the defaults."""
 
     nodes: int = MAX_NODES

@@ -27,7 +27,7 @@ RETRY_DELAY = 1.0
 """Seconds before a watch is opened again. A dying process could still accept an earlier attempt."""
 
 
-@dataclass(slots=True)
+@dataclass(eq=False, repr=False, slots=True)
 class _Watch:
     node_ids: list[NodeId] = field(default_factory=list)
     attempt: Attempt | None = None

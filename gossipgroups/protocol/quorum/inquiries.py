@@ -37,7 +37,7 @@ RECHECK_PERIODS = 5
 MAX_SEEDS = 8
 
 
-@dataclass(slots=True)
+@dataclass(eq=False, repr=False, slots=True)
 class _Question:
     ends_at: float
     send_at: float = -inf

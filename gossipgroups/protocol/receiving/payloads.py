@@ -14,7 +14,7 @@ from gossipgroups.protocol.wire.codec import unpack_payload
 from gossipgroups.protocol.wire.messages import Repair, Rumours, Section
 
 
-@dataclass(slots=True)
+@dataclass(eq=False, repr=False, slots=True)
 class ReceivedRegister:
     """A register, and how it arrived."""
 

@@ -93,7 +93,7 @@ class Attempt(NamedTuple):
     """Whether only an orderly closure may be reported as `ENDED`. See `quorum/exits.py`."""
 
 
-@dataclass(slots=True)
+@dataclass(eq=False, repr=False, slots=True)
 class Connection:
     """State of the connection to one listener. Times are in seconds on the node's clock."""
 

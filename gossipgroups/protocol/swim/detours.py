@@ -10,8 +10,8 @@ target's state is discarded when it acks directly or leaves, or after `DETOUR_TT
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from itertools import islice
+from typing import NamedTuple
 
 from gossipgroups.protocol.ids import NodeId
 
@@ -21,8 +21,7 @@ GROWTH = 4
 """Factor by which the relay count grows after each suspicion."""
 
 
-@dataclass(frozen=True, slots=True)
-class _Detour:
+class _Detour(NamedTuple):
     at: float
     """Time of the last update."""
     suspicions: int = 0

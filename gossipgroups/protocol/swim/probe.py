@@ -82,7 +82,7 @@ class Stage(Enum):
     INDIRECT = 2
 
 
-@dataclass(slots=True)
+@dataclass(eq=False, repr=False, slots=True)
 class Probe:
     """A probe awaiting an ack. Times are in seconds on the node's clock."""
 
@@ -108,7 +108,7 @@ class Probe:
         return ACTIONS[self.purpose]
 
 
-@dataclass(slots=True)
+@dataclass(eq=False, repr=False, slots=True)
 class Relay:
     """A ping sent on behalf of another node, the origin."""
 
