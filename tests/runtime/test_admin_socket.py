@@ -99,13 +99,14 @@ def test_query_commands_avoid_heavy_imports() -> None:
         "try: main()\n"
         "finally: print('\\n', *{{name.partition('.')[0] for name in set(sys.modules) - before}})"
     )
+    standard = {*sys.stdlib_module_names, "_missing_stdlib_info"}  # generated, so Python does not list it
     with node("one") as one:
         ready(one)
         for command in (["nodes"], ["groups"], ["members", "workers"]):
             done = run_code(code.format(command))
             assert "one" in done.stdout, done.stderr
             imported = set(done.stdout.splitlines()[-1].split())
-            assert imported - sys.stdlib_module_names == {"gossipgroups", "click", "rich"}
+            assert imported - standard == {"gossipgroups", "click", "rich"}
             assert not imported & {"asyncio", "concurrent", "multiprocessing", "ssl", "unittest"}
             done = run_code(code.format([*command, "--json"]))
             assert "rich" not in done.stdout.splitlines()[-1].split()
