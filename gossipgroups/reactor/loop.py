@@ -94,6 +94,9 @@ class Loop:
         self._sleeps = False
         """Whether the loop may be blocked, so that a new call must wake it. Only the loop writes this,
         because a signal handler may re-enter `call` at any line."""
+        self._round = self._woken_round = 0
+        """The number of the current round, and of the latest for which a call has woken the loop. A flag
+        could be set after the loop had cleared it, whereas an outdated number only costs another wakeup."""
         self._guest_tick: Callable[[], object] = lambda: None
         """Runs one iteration of the guest trio run."""
         self._must_poll_guest = False
@@ -132,6 +135,9 @@ class Loop:
     def call(self, function: Callable[[], object]) -> None:
         """Schedule a function in the loop, in FIFO order. Thread-safe.
 
+        A burst of calls shares one wakeup. Each write to the socket would release the GIL, so that the loop
+        would run a round, and send a datagram, for each call.
+
         Raises `trio.RunFinishedError` if the loop exited without calling it.
         """
         self._calls.append(function)
@@ -139,9 +145,11 @@ class Loop:
             with suppress(ValueError):  # no longer queued: `run` called it on exit
                 self._calls.remove(function)
                 raise trio.RunFinishedError
-        if self._sleeps:
+        current_round = self._round
+        if self._sleeps and self._woken_round != current_round:
             try:
                 self._waker.send(b"\0")
+                self._woken_round = current_round  # only afterwards, because a signal handler may raise
             except BlockingIOError:
                 pass  # the socket is full, so the loop wakes up anyway
             except OSError:
@@ -241,6 +249,7 @@ class Loop:
         self._now = trio.lowlevel.current_clock().current_time
         get_ident = threading.get_ident
         while not ended():
+            self._round += 1
             self._sleeps = True  # set before checking `calls`, so that no wakeup is lost
             timeout = 0 if calls else max(0.0, self._next_due() - self._now())
             ready = select(min(timeout, GUEST_POLL_INTERVAL if self._must_poll_guest else MAX_SLEEP))
@@ -389,9 +398,10 @@ def call_in(token: trio.lowlevel.TrioToken, function: Callable[[], object]) -> N
 
     Does nothing if that run has finished.
     """
-    current: trio.lowlevel.TrioToken | None = None
-    with suppress(RuntimeError):  # called outside of any trio run
+    try:
         current = trio.lowlevel.current_trio_token()
+    except RuntimeError:  # called outside of any trio run
+        current = None
     if current is token:
         function()
     else:
@@ -400,9 +410,10 @@ def call_in(token: trio.lowlevel.TrioToken, function: Callable[[], object]) -> N
 
 def call_soon(enter: Enter, function: Callable[[], object]) -> None:
     """Schedule a function in another event loop, unless it finished. The gossip loop batches these calls."""
-    loop: Loop | None = None
-    with suppress(RuntimeError):  # called outside of any trio run
+    try:
         loop = current_loop.get()
+    except RuntimeError:  # called outside of any trio run
+        loop = None
     if loop is not None and not loop.is_over:
         loop.call_in_loop(enter, function)
     else:

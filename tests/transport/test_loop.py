@@ -398,6 +398,28 @@ def test_cross_thread_calls_run_in_order_without_loss() -> None:
         assert [number for which, number in executed if which == thread] == list(range(300))
 
 
+def test_each_burst_of_calls_wakes_a_sleeping_loop_once() -> None:
+    wakeups: list[bytes] = []
+    executed: list[int] = []
+
+    async def main() -> None:
+        loop = Loop()
+        select = loop._selector.select
+
+        def select_during_burst(timeout: float) -> object:
+            for number in range(10):
+                loop.call(partial(executed.append, number))
+            wakeups.append(loop._wake_receiver.recv(4096, socket.MSG_PEEK))
+            return select(timeout)
+
+        loop._selector.select = select_during_burst  # type: ignore[assignment]
+        loop.run(lambda: len(wakeups) == 3)
+
+    trio.run(main)
+    assert wakeups == [b"\0"] * 3
+    assert executed == list(range(10)) * 3
+
+
 def test_call_after_exit_raises_run_finished_error() -> None:
     loops: list[Loop] = []
 
