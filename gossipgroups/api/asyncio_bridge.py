@@ -3,13 +3,24 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+import types
+from collections.abc import Callable, Generator
 from contextvars import copy_context
 from functools import partial
+from typing import Any
 
 from gossipgroups.errors import InvalidValue
 from gossipgroups.reactor.futures import Future
 from gossipgroups.reactor.loop import call_soon
+
+
+def _running_loop() -> asyncio.AbstractEventLoop:
+    try:
+        return asyncio.get_running_loop()
+    except RuntimeError:
+        raise InvalidValue(
+            "this coordinator can only be awaited in asyncio; use open_coordinator in trio"
+        ) from None
 
 
 def current_scheduler() -> Callable[[Callable[[], object]], None]:
@@ -17,12 +28,7 @@ def current_scheduler() -> Callable[[Callable[[], object]], None]:
 
     Raises `InvalidValue` outside of asyncio.
     """
-    try:
-        loop, context = asyncio.get_running_loop(), copy_context()
-    except RuntimeError:
-        raise InvalidValue(
-            "this coordinator can only be awaited in asyncio; use open_coordinator in trio"
-        ) from None
+    loop, context = _running_loop(), copy_context()
 
     def call(function: Callable[[], object]) -> None:
         call_soon(loop.call_soon_threadsafe, partial(context.run, function))
@@ -32,20 +38,32 @@ def current_scheduler() -> Callable[[Callable[[], object]], None]:
 
 def wakeup_after[T](future: Future[T], within: float | None = None) -> asyncio.Future[None]:
     """Return an asyncio future that completes after another thread's future, or after `within` seconds."""
-    call, loop = current_scheduler(), asyncio.get_running_loop()
+    loop = _running_loop()
     wakeup: asyncio.Future[None] = loop.create_future()
-
-    def complete() -> None:
-        if not wakeup.done():
-            wakeup.set_result(None)
-
-    wake = partial(call, complete)
+    wake = _link(future, wakeup)
     wakeup.add_done_callback(lambda _: future.remove_callback(wake))
     if within is not None:
-        timer = loop.call_later(within, complete)
+        timer = loop.call_later(within, _complete, wakeup)
         wakeup.add_done_callback(lambda _: timer.cancel())
-    future.call_when_done(wake)
     return wakeup
+
+
+@types.coroutine
+def pause_until[T](future: Future[T]) -> Generator[Any]:
+    """Suspend the task until another thread's future is done. This is cheaper than `wakeup_after`.
+
+    It always yields to the event loop, so that a loop of reads lets other tasks run and can be cancelled.
+    """
+    loop = _running_loop()
+    if future.done():
+        yield  # as in `asyncio.sleep(0)`
+        return
+    wakeup: asyncio.Future[None] = loop.create_future()
+    wake = _link(future, wakeup)
+    try:
+        yield from wakeup
+    finally:
+        future.remove_callback(wake)
 
 
 async def result_of[T](future: Future[T], within: float | None = None) -> T:
@@ -55,3 +73,15 @@ async def result_of[T](future: Future[T], within: float | None = None) -> T:
     """
     await wakeup_after(future, within)
     return future.result(0.0)
+
+
+def _link[T](future: Future[T], wakeup: asyncio.Future[None]) -> Callable[[], None]:
+    """Complete `wakeup` after `future`. Returns the callback, which an abandoned wait must remove."""
+    wake = partial(call_soon, wakeup.get_loop().call_soon_threadsafe, partial(_complete, wakeup))
+    future.call_when_done(wake)
+    return wake
+
+
+def _complete(wakeup: asyncio.Future[None]) -> None:
+    if not wakeup.done():
+        wakeup.set_result(None)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import threading
-from collections import OrderedDict, deque
+from collections import OrderedDict
 from collections.abc import Callable
 from functools import partial
 from types import TracebackType
@@ -28,7 +28,7 @@ class Future[T]:
     __slots__ = ("_callbacks", "_outcomes")
 
     def __init__(self) -> None:
-        self._outcomes: deque[tuple[Any, BaseException | None, TracebackType | None]] = deque()
+        self._outcomes: list[tuple[Any, BaseException | None, TracebackType | None]] = []
         """Results or errors. The first one appended wins."""
         self._callbacks: OrderedDict[Callable[[], object], None] = OrderedDict()
 
@@ -92,7 +92,7 @@ class Future[T]:
         self._run_callbacks()
 
     def _run_callbacks(self) -> None:
-        while True:
+        while self._callbacks:
             try:
                 callback, _ = self._callbacks.popitem(last=False)  # may race with another thread
             except KeyError:
