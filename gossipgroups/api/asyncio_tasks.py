@@ -11,7 +11,7 @@ import sys
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Generator
 from contextlib import ExitStack
 from typing import Any
-from weakref import WeakSet
+from weakref import ref
 
 MIN_REPEAT_INTERVAL = 1.0
 """Seconds between cancellations of one task, however short `Config.drain_timeout` is."""
@@ -22,13 +22,13 @@ class ManagedTask:
 
     def __init__(self, function: Callable[[], Coroutine[Any, Any, Any]], patience: float) -> None:
         self._patience = max(patience, MIN_REPEAT_INTERVAL)
-        self._cancellations: WeakSet[BaseException] = WeakSet()
-        """The exceptions that the coroutine is handling. One that it discards is freed immediately."""
+        self._cancellations: list[ref[BaseException]] = []
+        """The exceptions that the coroutine may be handling. One that it discards is freed immediately."""
         self._is_delivered = False
         """Whether the cancellation has reached the coroutine. A task that it awaits handles it first."""
         self._timer: asyncio.TimerHandle | None = None
         self.task: asyncio.Task[Any] = asyncio.create_task(self._run(function))
-        self.sentinel = asyncio.create_task(asyncio.wait([self.task]), name="gossipgroups-sentinel")
+        self.sentinel = asyncio.create_task(_outlast(self.task), name="gossipgroups-sentinel")
         """Ends after `task`, unless the program cancels all tasks, as `asyncio.run` does at its end."""
 
     def cancel(self) -> None:
@@ -47,15 +47,18 @@ class ManagedTask:
         self.task.cancel()
 
     def _record(self, cancellation: BaseException) -> None:
-        self._cancellations.add(cancellation)
+        self._cancellations = [*self._live_cancellations(), ref(cancellation)]
         self._is_delivered = True
+
+    def _live_cancellations(self) -> list[ref[BaseException]]:
+        return [cancellation for cancellation in self._cancellations if cancellation() is not None]
 
     def _check_later(self) -> None:
         self._timer = self.task.get_loop().call_later(self._patience, self._repeat)
 
     def _repeat(self) -> None:
         self._check_later()
-        if self._is_delivered and not self._cancellations:
+        if self._is_delivered and not self._live_cancellations():
             self._deliver()
 
     def _stop_repeating(self, task: object) -> None:
@@ -66,6 +69,11 @@ class ManagedTask:
         if not hasattr(self, "sentinel"):
             await asyncio.sleep(0)  # an eager task must not raise `SystemExit` before its owner can track it
         return await _Observed(function(), self._record)
+
+
+async def _outlast(task: asyncio.Task[Any]) -> None:
+    if not task.done():  # a plain handler has ended by now
+        await asyncio.wait([task])
 
 
 class _Observed(Generator[Any, Any, Any]):
@@ -81,8 +89,10 @@ class _Observed(Generator[Any, Any, Any]):
     def __await__(self) -> Generator[Any, Any, Any]:
         return self
 
-    def send(self, value: Any) -> Any:
+    def send(self, value: Any = None) -> Any:
         return self._coroutine.send(value)
+
+    __next__ = send
 
     def throw(self, error: Any, *details: Any) -> Any:
         awaited = self._coroutine.throw(error, *details)
