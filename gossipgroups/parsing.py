@@ -175,6 +175,8 @@ def _parse_limit(value: object, what: str) -> float:
 
 def _seconds(value: object) -> float:
     """Convert a number or a duration to seconds. Returns NaN for anything else."""
+    if type(value) is float:  # as the timeout of most requests is
+        return value
     if isinstance(value, bool) or not isinstance(value, str | int | float):
         return math.nan
     with suppress(ValueError, OverflowError):

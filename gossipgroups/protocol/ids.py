@@ -96,6 +96,8 @@ def check_name(what: str, value: str | bytes) -> str:
     """
     if isinstance(value, bytes):
         value = decode_name(value)
+    if type(value) is str and value.isascii() and 0 < len(value) <= MAX_NAME:
+        return value  # the usual case, in which encoding changes neither the text nor its length
     if not isinstance(value, str):
         raise InvalidValue(f"{what} must be str or bytes, got {type(value).__name__}")
     try:
