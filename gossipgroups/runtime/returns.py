@@ -70,6 +70,8 @@ class Returns:
     def silent_members(self, node: Node, group: str, now: float) -> list[str]:
         """Return the members that are missing from a group only because their nodes have just gone silent."""
         state = node.state
+        if len(state.replica.nodes) == len(state.live):  # all are live, which spares each `ask` a scan
+            return []
         node_ids = [*(self.expected - state.live.disconnected), *self._silent_before_join(node, now)]
         return sorted({one.member for one in records_of(state.replica, node_ids) if one.group == group})
 

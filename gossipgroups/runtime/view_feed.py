@@ -32,7 +32,7 @@ class ViewFeed:
         previous.replaced.set_result(None)
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(eq=False, slots=True)
 class FollowGroup(ResultCall[tuple[Version, ViewFeed]]):
     """Return a group's current view and the feed of its later views."""
 
