@@ -12,6 +12,8 @@ from dataclasses import asdict, dataclass
 from math import nan
 from typing import TYPE_CHECKING
 
+import click
+
 from gossipgroups.config import PRESETS
 from gossipgroups.simulator.tables import Cell, Table, shown
 from gossipgroups.testing.latency import Latency, LogNormal, Uniform
@@ -48,6 +50,8 @@ CRASHES = 10
 REPEATS, REPEATS_LARGE = 3, 2
 AT_LARGE = ((0.0, 0), (0.05, 0), (0.25, 0), (0.0, 16))
 """The reduced set of (loss, stalled) pairs for 128 nodes, because run time is quadratic in cluster size."""
+AT_CHOSEN_SIZE = ((0.0, 0), (0.05, 0))
+"""The (loss, stalled) pairs for `--nodes`."""
 CRASH_KINDS = {
     "connected": "process, with TCP",
     "process": "process, port refused",
@@ -75,7 +79,11 @@ class Case:
 
 def cases(scale: Scale) -> Sequence[Case]:
     """Return loss-only and stall-only cases for each preset and kind of crash."""
-    if scale.quick:
+    chosen_size = scale.options.get("nodes")
+    if chosen_size:
+        conditions = list(AT_CHOSEN_SIZE)
+        sizes = [("lan", chosen_size, 1, 3) if scale.quick else ("lan", chosen_size, REPEATS_LARGE, CRASHES)]
+    elif scale.quick:
         conditions = [(0.0, 0), (0.25, 0), (0.0, 4)]
         sizes = [(preset, 16, 1, 3) for preset in PRESETS]
     else:
@@ -286,6 +294,13 @@ EXPERIMENT = Experiment(
     about="Processes (with or without TCP connections) or whole machines crash one at a time. The "
     "experiment measures the time to the last MemberLeftGroup event on a healthy node, and how often "
     "running nodes are declared dead.",
+    own_options=(
+        click.Option(
+            ["--nodes"],
+            type=click.IntRange(3),
+            help="Run only `lan` at this size, without loss and at 5% loss.",
+        ),
+    ),
 )
 
 if __name__ == "__main__":

@@ -11,6 +11,7 @@ from sims.experiments.experiment import RESULTS
 from sims.report.document import update
 from sims.report.film import Film
 from sims.report.page import page
+from sims.report.removed import REMOVED
 from sims.report.results import find
 from sims.report.scenario import filmed
 
@@ -43,17 +44,18 @@ def main(results: Path, out: Path | None, seed: int, document: Path | None) -> N
         raise click.BadParameter(
             f"{str(out)!r}: folder {str(out.parent)!r} does not exist", param_hint="'--out'"
         )
-    found, missing = find(results, NAMES)
+    found, missing = find(results, (*NAMES, *REMOVED))
+    summary = f"{len(found)} of {len(found) + len(missing)} experiments"
     for result in missing:
         click.echo(f"{result.name}: {result.why}; {result.command}", err=True)
     if document is not None:
         update(document, found)
-        click.echo(f"{document}: {len(found)} of {len(NAMES)} experiments")
+        click.echo(f"{document}: {summary}")
     if document is None or out is not None:
         out = out or Path("report.html")
         film: Film = filmed(seed)
         out.write_text(page(found, missing, film), "utf-8")
-        click.echo(f"{out}: {len(found)} of {len(NAMES)} experiments, and a run of {film.end / 1000:.0f} s")
+        click.echo(f"{out}: {summary}, and a run of {film.end / 1000:.0f} s")
 
 
 if __name__ == "__main__":

@@ -16,6 +16,7 @@ from textwrap import fill
 
 import click
 
+from sims.report.removed import REMOVED
 from sims.report.results import Found
 
 PROSE_WIDTH = 110
@@ -47,7 +48,11 @@ def update(document: Path, results: Sequence[Found]) -> None:
     """Write the tables into the document and its pages, or raise `ClickException` and change no file."""
     by_page: dict[Path, list[Found]] = {}
     for result in results:
-        by_page.setdefault(page_of(document, result.experiment.name), []).append(result)
+        name = result.experiment.name
+        page = page_of(document, name)
+        # The manual has no place for a removed experiment, whose results may still lie beside the others.
+        if name not in REMOVED or name in names_in(page.read_text("utf-8")):
+            by_page.setdefault(page, []).append(result)
     texts = {page: filled(page.read_text("utf-8"), placed) for page, placed in by_page.items()}
     for page, text in texts.items():
         page.write_text(text, "utf-8")

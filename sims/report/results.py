@@ -17,8 +17,18 @@ import click
 from gossipgroups.formatting.text import counted
 from gossipgroups.simulator.tables import Table
 from sims.experiments import load
-from sims.experiments.experiment import PLOT, RESULTS, ROWS, RUN, Experiment, current_commit, read_rows
+from sims.experiments.experiment import (
+    PLOT,
+    RESULTS,
+    ROWS,
+    RUN,
+    TABLES,
+    Experiment,
+    current_commit,
+    read_rows,
+)
 from sims.experiments.journal import CASES, read_header, why_unverifiable
+from sims.report.removed import REMOVED, Removed, read_tables
 
 INTERRUPTED = "interrupted"
 
@@ -27,7 +37,7 @@ INTERRUPTED = "interrupted"
 class Found:
     """One run of one experiment."""
 
-    experiment: Experiment
+    experiment: Experiment | Removed
     command: str
     facts: str
     """Version, numbers of cases and runs, and time taken, as one line."""
@@ -46,14 +56,17 @@ class Missing:
 
 
 def find(folder: Path, names: Sequence[str]) -> tuple[list[Found], list[Missing]]:
-    """Return the complete and the missing runs of the named experiments. Raises `ClickException`."""
+    """Return the complete and the missing runs of the named experiments. Raises `ClickException`.
+
+    A removed experiment is never missing, because no command could run it.
+    """
     found: list[Found] = []
     missing: list[Missing] = []
     for name in names:
         run_folder = folder / name
         if (run_folder / RUN).is_file():
-            found.append(_read(load(name), run_folder))
-        else:
+            found.append(_read(REMOVED.get(name) or load(name), run_folder))
+        elif name not in REMOVED:
             missing.append(_missing(name, folder))
     return found, missing
 
@@ -70,20 +83,21 @@ def _missing(name: str, folder: Path) -> Missing:
     return Missing(name, INTERRUPTED if journal.is_file() else "not run", command)
 
 
-def _read(experiment: Experiment, run_folder: Path) -> Found:
+def _read(experiment: Experiment | Removed, run_folder: Path) -> Found:
     try:
         run = json.loads((run_folder / RUN).read_text("utf-8"))
-        return Found(
-            experiment,
-            run["command"],
-            _facts(run),
-            tuple(experiment.tables(read_rows(run_folder / ROWS))),
-            (run_folder / PLOT).read_bytes(),
-        )
+        if isinstance(experiment, Removed):
+            tables: Sequence[Table] = read_tables((run_folder / TABLES).read_text("utf-8"))
+        else:
+            tables = experiment.tables(read_rows(run_folder / ROWS))
+        return Found(experiment, run["command"], _facts(run), tuple(tables), (run_folder / PLOT).read_bytes())
     except (OSError, KeyError, ValueError, TypeError) as error:
+        if isinstance(experiment, Removed):
+            advice = "Restore that folder, or move it away"
+        else:
+            advice = f"Run it again: python -m sims.experiments.{experiment.name}"
         raise click.ClickException(
-            f"cannot read the results in {run_folder} ({type(error).__name__}: {error}). "
-            f"Run it again: python -m sims.experiments.{experiment.name}"
+            f"cannot read the results in {run_folder} ({type(error).__name__}: {error}). {advice}"
         ) from error
 
 

@@ -6,12 +6,17 @@ Each `history-VERSION.tar.xz` holds the journals of a short history, which that 
 
 import json
 import tarfile
+from base64 import b64encode
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 
 from sims.nemesis.history import History
 from sims.nemesis.verdict import Verdict
+from sims.report.__main__ import main as report
+from sims.report.removed import REMOVED
+from sims.report.results import find
 from tests.compat.stored import RELEASES
 from tests.compat.stored.contents import READERS
 from tests.support.releases import LAST_RELEASE
@@ -72,6 +77,24 @@ def test_stored_files_keep_their_content(version, tmp_path):
     for path, content in recorded.items():
         found += differences(content, READERS[path.partition("/")[0]](tmp_path / path), path)
     assert found == []
+
+
+@pytest.mark.parametrize("version", RELEASES)
+def test_results_of_removed_experiments_are_reported_whole(version, tmp_path):
+    unpack(HERE / "stored" / f"{version}.tar.xz", tmp_path)
+    results, out = tmp_path / "results", tmp_path / "report.html"
+    found, missing = find(results, list(REMOVED))
+    assert missing == []
+    assert {result.experiment.name for result in found} == {
+        folder.name for folder in results.iterdir() if folder.name in REMOVED
+    }
+    assert CliRunner().invoke(report, ["--results", results, "--out", out]).exit_code == 0
+    page = out.read_text("utf-8")
+    for result in found:
+        saved = (results / result.experiment.name / "tables.md").read_text("utf-8")
+        assert "\n".join(table.markdown() for table in result.tables) == saved
+        assert all(table.html() in page for table in result.tables)
+        assert b64encode(result.plot).decode() in page
 
 
 def test_last_release_has_stored_its_files():

@@ -28,7 +28,7 @@ from selenium.webdriver.support.ui import Select, WebDriverWait
 from gossipgroups.testing.sweep import Where
 from sims.engine import Simulation
 from sims.experiments import NAMES
-from sims.experiments.experiment import RUN, Scale
+from sims.experiments.experiment import RUN, TABLES, Scale
 from sims.experiments.journal import CASES
 from sims.report import __main__ as command
 from sims.report.film import KINDS, LOST, Film
@@ -198,6 +198,26 @@ def test_unreadable_run_is_named_in_the_error(
     assert outcome.exit_code == 1
     assert f"cannot read the results in {tmp_path / NAMES[0]}" in outcome.output
     assert f"Run it again: python -m sims.experiments.{NAMES[0]}" in outcome.output
+
+
+@pytest.mark.parametrize("damage", ["", "no table\n", "**Title**\n\n| a |\n| --: |\n| 1 | 2 |\n"])
+def test_damaged_tables_of_a_removed_experiment_are_named(results: Path, tmp_path: Path, damage: str) -> None:
+    shutil.copytree(results / "tiny", tmp_path / "lossy")
+    (tmp_path / "lossy" / TABLES).write_text(damage)
+    outcome = CliRunner().invoke(command.main, ["--results", str(tmp_path), "--out", str(tmp_path / "page")])
+    assert outcome.exit_code == 1
+    assert f"cannot read the results in {tmp_path / 'lossy'}" in outcome.output
+    assert "Run it again" not in outcome.output
+
+
+@pytest.mark.parametrize("markers", ["", "<!-- tables: lossy -->\n<!-- end -->\n"])
+def test_removed_experiment_needs_no_markers_but_fills_them(results, tmp_path, markers):
+    shutil.copytree(results / "tiny", tmp_path / "lossy")
+    document = tmp_path / "results.md"
+    document.write_text(markers)
+    outcome = CliRunner().invoke(command.main, ["--results", str(tmp_path), "--document", str(document)])
+    assert outcome.exit_code == 0, outcome.output
+    assert ((results / "tiny" / TABLES).read_text("utf-8") in document.read_text("utf-8")) == bool(markers)
 
 
 class Elements(HTMLParser):

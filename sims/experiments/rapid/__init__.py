@@ -6,6 +6,8 @@ from collections.abc import Iterable, Sequence
 from statistics import median
 from typing import TYPE_CHECKING
 
+import click
+
 from gossipgroups.formatting.text import counted
 from gossipgroups.simulator.tables import Cell, Table, shown
 from sims.experiments.experiment import Experiment, Row, Scale
@@ -32,6 +34,18 @@ SPREAD_NODES = 300
 """Cluster size for staggered starts, whose cost is quadratic because each join converges separately."""
 SEEDS = {"start": 2, "machines crash": 2, "processes crash": 2}
 """Runs per scenario; the default is 1."""
+VIEWS_SCENARIO = "machines crash"
+VIEW_COLUMNS = {
+    "first removal, s": "first removal, s",
+    "all ten known to all, s": "all ten known to all, s",
+    "last leave, s": "last leave callback, s",
+    "views with leaves, median": "views per node: median",
+    "views with leaves, max": "max",
+    "batches of leaves, max": "callback batches: max",
+    "unconverged leaves": "unconverged leaves",
+    "false removals": "false removals",
+}
+"""Column titles by metric, for `--views`."""
 
 MEMBERLIST_START = ("memberlist", "1,000", 45, None, 901, None)
 RAPID_START = ("Rapid", "1,000", 29, None, 4, 4)
@@ -47,6 +61,9 @@ RATE_COLUMNS = tuple(f"{way} {name}, KB/s" for way in ("received", "sent") for n
 
 def cases(scale: Scale) -> list[Case]:
     """Return the cases, slowest first."""
+    if scale.options.get("views"):
+        nodes = QUICK_NODES if scale.quick else NODES
+        return [Case(VIEWS_SCENARIO, nodes, scale.seed, SECONDS[VIEWS_SCENARIO], has_group=True)]
     if scale.quick:
         return [
             Case(name, QUICK_NODES, scale.seed, QUICK_SECONDS.get(name, SECONDS.get(name, 0.0)))
@@ -70,6 +87,8 @@ def cases(scale: Scale) -> list[Case]:
 def tables(rows: Sequence[Row]) -> list[Table]:
     """Tabulate startup, faults and traffic."""
     figures = _figures(rows)
+    if any(VIEW_COLUMNS.keys() <= metrics.keys() for metrics in figures.values()):
+        return [_views_table(rows), _traffic_table(rows)]
     starts = {key: metrics for key, metrics in figures.items() if key[0] in SPREADS}
     faults = {key: metrics for key, metrics in figures.items() if key[0] in FAULTS}
     return [
@@ -132,11 +151,22 @@ def tables(rows: Sequence[Row]) -> list[Table]:
             "flips scenario, inbound traffic is dropped for 20 s in every 40 s. The loss scenarios drop 80 "
             "% of datagrams.",
         ),
-        traffic_table(rows),
+        _traffic_table(rows),
     ]
 
 
-def traffic_table(rows: Sequence[Row]) -> Table:
+def _views_table(rows: Sequence[Row]) -> Table:
+    return Table(
+        "Ten machines are lost together",
+        ("nodes", *VIEW_COLUMNS.values()),
+        tuple((nodes, *_picked(metrics, *VIEW_COLUMNS)) for (_, nodes), metrics in _figures(rows).items()),
+        "The ten nodes and the seed are members of a group that all nodes watch. Views are those of "
+        "`Coordinator.views`; Rapid needs one. Leave callbacks do not wait for the other suspects, but "
+        "their rounds are not polled meanwhile. A removal is a declaration of death.",
+    )
+
+
+def _traffic_table(rows: Sequence[Row]) -> Table:
     """Tabulate the traffic of each scenario beside the paper's."""
     return Table(
         "KB/s per process",
@@ -220,4 +250,11 @@ EXPERIMENT = Experiment(
     plot=plot,
     about="A seed starts, followed 10 s later by all other nodes. Once the cluster is idle, ten nodes "
     "crash, lose inbound traffic for 20 s in every 40 s, or suffer 80 % outbound or inbound loss.",
+    own_options=(
+        click.Option(
+            ["--views"],
+            is_flag=True,
+            help="Only lose ten machines, and count the views of a group in which their members leave.",
+        ),
+    ),
 )

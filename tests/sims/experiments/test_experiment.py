@@ -399,9 +399,11 @@ def test_one_repetition_keeps_each_condition_once(name: str) -> None:
 
 def test_max_nodes_skips_larger_clusters_and_refuses_to_skip_all(tmp_path: Path) -> None:
     scale = Scale(quick=False, seed=0, repetitions=2, max_nodes=32)
-    assert [case.nodes for case in scale.select(load("lossy").cases(scale))] == [32] * 4
-    result = CliRunner().invoke(run_several, ["lossy", "--max-nodes=8", f"--out={tmp_path}"])
-    assert "lossy has no condition with at most 8 nodes" in result.output
+    cases = load("detection").cases(scale)
+    assert {case.nodes for case in cases} == {32, 128}
+    assert {case.nodes for case in scale.select(cases)} == {32}
+    result = CliRunner().invoke(run_several, ["detection", "--max-nodes=8", f"--out={tmp_path}"])
+    assert "detection has no condition with at most 8 nodes" in result.output
 
 
 def test_limits_are_recorded_in_the_command(tmp_path: Path) -> None:

@@ -1,0 +1,82 @@
+"""Experiments that no longer exist, but whose saved results must still open.
+
+The code that tabulated their rows is gone, so their tables are read back from the run's `tables.md`.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+
+from gossipgroups.simulator.tables import Cell, Table, shown
+
+_TABLE = re.compile(
+    r"\*\*(?P<title>.+)\*\*\n\n(?P<lines>(?:\|.*\n){2,})(?:\n(?P<note>(?!\*\*).+)\n)?\n?",
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Removed:
+    """What the report says about a removed experiment. The fields are those of `Experiment`."""
+
+    name: str
+    title: str
+    source: str
+    about: str
+
+
+REMOVED = {
+    removed.name: removed
+    for removed in (
+        Removed(
+            "rapid_crash",
+            "Rapid: ten crashes among 1,000 nodes",
+            "Suresh et al., Stable and Consistent Membership at Scale with Rapid, USENIX ATC 2018",
+            "Ten machines of an idle cluster are lost together. The experiment counts the views in which "
+            "their members leave, and measures each node's traffic for two minutes.\n\n"
+            "Its replacement is python -m sims.experiments.rapid --views.",
+        ),
+        Removed(
+            "crashes",
+            "Crashes: time to the first probe and to the last callback",
+            "targets derived from one probe per second plus the time to refute",
+            "Processes or whole machines crash one at a time under packet loss. The experiment measures the "
+            "time to the first ping of the crashed node and to the last MemberLeftGroup event.\n\n"
+            "Its replacement is python -m sims.experiments.detection --nodes 128.",
+        ),
+        Removed(
+            "lossy",
+            "False deaths under packet loss",
+            "goal: no false death in 200 hours of 5 % loss",
+            "Each cluster runs for an hour under packet loss, without crashes or stalls.\n\n"
+            "Its replacement is python -m sims run --nodes 32 --loss 5% --duration 1h.",
+        ),
+    )
+}
+
+
+def read_tables(markdown: str) -> list[Table]:
+    """Parse tables that `Table.markdown` wrote. Raises `ValueError` unless the text is only such tables."""
+    if not markdown or _TABLE.sub("", markdown):
+        raise ValueError("the saved tables are damaged")
+    tables = []
+    for match in _TABLE.finditer(markdown):
+        columns, alignments, *lines = map(_split_cells, match["lines"].splitlines())
+        rows = tuple(
+            tuple(
+                _number(cell) if alignment == "--:" else cell
+                for cell, alignment in zip(line, alignments, strict=True)
+            )
+            for line in lines
+        )
+        tables.append(Table(match["title"], columns, rows, match["note"] or ""))
+    return tables
+
+
+def _split_cells(line: str) -> tuple[str, ...]:
+    cells = line.removeprefix("| ").removesuffix(" |").split(" | ")
+    return tuple(cell.replace("\\|", "|") for cell in cells)
+
+
+def _number(cell: str) -> Cell:
+    return None if cell == shown(None) else float(cell.replace(",", ""))
