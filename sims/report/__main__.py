@@ -9,16 +9,12 @@ import click
 from sims.experiments import NAMES
 from sims.experiments.experiment import RESULTS
 from sims.report.document import update
-from sims.report.film import Film
 from sims.report.page import page
 from sims.report.removed import REMOVED
 from sims.report.results import find
-from sims.report.scenario import filmed
 
 
-@click.command(
-    help="Write an HTML page with the tables and plots of all completed experiments, and an animated run."
-)
+@click.command(help="Write an HTML page with the tables and plots of all completed experiments.")
 @click.option(
     "--results",
     type=click.Path(file_okay=False, path_type=Path),
@@ -31,14 +27,13 @@ from sims.report.scenario import filmed
     type=click.Path(dir_okay=False, path_type=Path),
     help="Output file.  [default: report.html, unless --document is given]",
 )
-@click.option("--seed", type=click.IntRange(0), default=0, show_default=True, help="Seed for the animation.")
 @click.option(
     "--document",
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
     help="Put the tables between the markers of this Markdown document, such as results.md, "
     "or of its pages, results/NAME.md.",
 )
-def main(results: Path, out: Path | None, seed: int, document: Path | None) -> None:
+def main(results: Path, out: Path | None, document: Path | None) -> None:
     """Write the page, the document, or both."""
     if out is not None and not out.parent.is_dir():
         raise click.BadParameter(
@@ -53,9 +48,8 @@ def main(results: Path, out: Path | None, seed: int, document: Path | None) -> N
         click.echo(f"{document}: {summary}")
     if document is None or out is not None:
         out = out or Path("report.html")
-        film: Film = filmed(seed)
-        out.write_text(page(found, missing, film), "utf-8")
-        click.echo(f"{out}: {summary}, and a run of {film.end / 1000:.0f} s")
+        out.write_text(page(found, missing), "utf-8")
+        click.echo(f"{out}: {summary}")
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Builds the self-contained HTML page from the template, the recorded run and the results.
+"""Builds the self-contained HTML page from the template and the results.
 
 All inserted text is escaped, and the content security policy blocks all requests.
 """
@@ -8,21 +8,16 @@ from __future__ import annotations
 from base64 import b64encode
 from collections.abc import Iterator, Sequence
 from html import escape
+from importlib.resources import files
+from string import Template
 
-from sims.report.film import Film
 from sims.report.results import Found, Missing
-from sims.report.template import render
 
 
-def page(found: Sequence[Found], missing: Sequence[Missing], film: Film) -> str:
+def page(found: Sequence[Found], missing: Sequence[Missing]) -> str:
     """Return the page's HTML."""
-    return render(
-        "page.html",
-        "film.js",
-        film.json(),
-        nodes=len(film.nodes),
-        seed=film.seed,
-        group=escape(film.group),
+    return Template(files(__package__).joinpath("page.html").read_text("utf-8")).substitute(
+        style=files("gossipgroups.testing.page").joinpath("page.css").read_text("utf-8"),
         contents="".join(_contents(found, missing)),
         experiments="".join(part for result in found for part in _experiment(result)),
     )

@@ -114,7 +114,7 @@ BY_NAME = {name: script for section in SCRIPTS.values() for name, script in sect
 FIRST = {
     "sims run": "what a fault does to a cluster",
     "sims.experiments.swim": "the SWIM paper, with a plot",
-    "sims.report": "a page with an animated run",
+    "sims.report": "the results so far, as a page",
 }
 
 

@@ -8,6 +8,7 @@ import re
 import pytest
 from click.testing import CliRunner
 from selenium.webdriver import ActionChains
+from selenium.webdriver.common.keys import Keys
 from selenium.webdriver.support.ui import WebDriverWait
 
 from gossipgroups.cli.commands import gossipgroups
@@ -128,6 +129,62 @@ def test_timeline_is_drawn_and_seeks(browser, page) -> None:
 def test_animation_plays(browser, page) -> None:
     visit(browser, page, motion="no-preference")
     WebDriverWait(browser, WAIT, 0.02).until(lambda _: cells(browser) == [("correct", "6")] * 6)
+
+
+def shown_time(browser):
+    """Return the milliseconds since the start of the recording."""
+    return int(browser.find_element("id", "scrubber").get_property("value"))
+
+
+def wait_for_frames(browser):
+    browser.execute_async_script(
+        "let left = 10, done = arguments[0];"
+        "(function next() { if (left-- > 0) requestAnimationFrame(next); else done(); })()"
+    )
+
+
+def test_play_and_pause(browser, page) -> None:
+    visit(browser, page)
+    button = browser.find_element("id", "play")
+    wait_for_frames(browser)
+    assert (button.text, shown_time(browser)) == ("Play", 0), "reduced motion should disable autoplay"
+    button.click()
+    WebDriverWait(browser, WAIT, 0.02).until(lambda _: shown_time(browser) > 0)
+    assert button.text == "Pause"
+    button.click()
+    paused_at = shown_time(browser)
+    wait_for_frames(browser)
+    assert (button.text, shown_time(browser)) == ("Play", paused_at)
+
+
+def test_player_is_operable_by_keyboard(browser, page) -> None:
+    visit(browser, page)
+    stage = browser.find_element("id", "stage")
+    stage.send_keys(Keys.END, Keys.HOME, Keys.ARROW_RIGHT, Keys.ARROW_RIGHT, Keys.ARROW_LEFT)
+    assert shown_time(browser) == 100
+    stage.send_keys(Keys.SPACE)
+    WebDriverWait(browser, WAIT, 0.02).until(lambda _: shown_time(browser) > 100)
+    stage.send_keys(Keys.SPACE)
+    assert browser.find_element("id", "play").text == "Play"
+    *earlier, last = browser.find_elements("css selector", "#chapters button")
+    last.send_keys(Keys.ENTER)
+    assert shown_time(browser) == pytest.approx(
+        browser.execute_script("return film.chapters.at(-1)[0]"), abs=10
+    )
+    assert last.get_attribute("aria-current") == "step"
+    assert earlier[0].get_attribute("aria-current") is None
+    assert console_messages(browser) == []
+
+
+def test_playback_stops_at_the_end_and_can_restart(browser, page) -> None:
+    visit(browser, page)
+    end, button = browser.execute_script("return film.end"), browser.find_element("id", "play")
+    browser.find_element("id", "stage").send_keys(Keys.END, Keys.ARROW_LEFT)
+    button.click()
+    WebDriverWait(browser, WAIT, 0.02).until(lambda _: button.text == "Play")
+    assert shown_time(browser) == pytest.approx(end, abs=10)
+    button.click()
+    WebDriverWait(browser, WAIT, 0.02).until(lambda _: 0 < shown_time(browser) < end - 1000)
 
 
 @pytest.mark.parametrize("width", [360, 1100])
