@@ -2,7 +2,7 @@
 
 Clusters run on a simulated network, so CPU load does not affect virtual time. Their results cover all work
 except socket I/O. A per-join cost that grows with the number of joins indicates a linear scan.
-`bulk_hosted.py` adds the measurements on real processes.
+`bulk_hosted.py` and `bulk_nodes.py` add the measurements on real processes.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from gossipgroups.protocol.registers import encode_capabilities
 from gossipgroups.runtime.calls import Operation
 from gossipgroups.simulator.tables import Table
 from gossipgroups.testing import SimulatedNetwork
-from sims import bulk_hosted
+from sims import bulk_hosted, bulk_nodes
 from sims.processes.progress import Lines
 from sims.scripts.catalogue import announce
 from sims.scripts.command import LongCommand
@@ -181,7 +181,8 @@ async def measure(joins: int, groups: int, streams: int, each: int) -> Table:
 @click.command(
     cls=LongCommand,
     script="sims.bulk",
-    help="Measure bulk joins and frequent updates, and then hosted members on real processes.",
+    help="Measure bulk joins and frequent updates, hosted members on real processes, and many real "
+    "nodes in one process.",
 )
 @click.option(
     "--joins",
@@ -218,7 +219,7 @@ async def measure(joins: int, groups: int, streams: int, each: int) -> Table:
     show_default=True,
     help="Number of groups to join before timing updates and reads.",
 )
-@click.option("--only", type=click.Choice(["operations", "hosted"]), help="Run one of the two parts.")
+@click.option("--only", type=click.Choice(["operations", "hosted", "nodes"]), help="Run one of the parts.")
 @click.option(
     "--per-process",
     type=click.IntRange(1, 100),
@@ -243,6 +244,15 @@ async def measure(joins: int, groups: int, streams: int, each: int) -> Table:
     help="Joins and leaves per second to try in the large group. Can be repeated.",
 )
 @click.option(
+    "--nodes",
+    "cluster_sizes",
+    type=click.IntRange(2),
+    multiple=True,
+    default=bulk_nodes.SIZES,
+    show_default=True,
+    help="Number of real nodes to start in one process. Can be repeated.",
+)
+@click.option(
     "--seconds",
     type=click.FloatRange(0.1, 600),
     default=20,
@@ -260,21 +270,28 @@ def main(  # noqa: PLR0913
     per_process: int,
     members: int,
     rates: Sequence[int],
+    cluster_sizes: Sequence[int],
     seconds: float,
 ) -> None:
     """Run the benchmark and print the results."""
-    sizes = {"operations": f"{joins:,} joins", "hosted": f"{members:,} hosted members"}
-    announce("sims.bulk", sizes[only] if only else " and ".join(sizes.values()))
-    progress = Lines(
-        (only != "hosted") + (only != "operations") * (bulk_hosted.CLUSTERS + len(rates)), "steps"
-    )
-    if only != "hosted":
+    sizes = {
+        "operations": f"{joins:,} joins",
+        "hosted": f"{members:,} hosted members",
+        "nodes": f"{max(cluster_sizes):,} nodes",
+    }
+    steps = {"operations": 1, "hosted": bulk_hosted.CLUSTERS + len(rates), "nodes": len(cluster_sizes)}
+    parts = [only] if only else list(sizes)
+    announce("sims.bulk", ", ".join(sizes[part] for part in parts))
+    progress = Lines(sum(steps[part] for part in parts), "steps")
+    if "operations" in parts:
         click.echo(_measure_operations(joins, groups, streams, each, joined).text())
         progress.step()
-    if only != "operations":
+    if "hosted" in parts:
         click.echo(trio.run(bulk_hosted.compare_with_coordinators, per_process, seconds, progress).text())
         for table in trio.run(bulk_hosted.measure_large_group, members, rates, seconds, progress):
             click.echo(table.text())
+    if "nodes" in parts:
+        click.echo(trio.run(bulk_nodes.measure, cluster_sizes, seconds, progress).text())
 
 
 def _measure_operations(joins: int, groups: int, streams: int, each: int, joined: int) -> Table:

@@ -92,7 +92,6 @@ class Worker:
             "keys": self._keys,
             "memory": self._memory,
             "fill": self._fill,
-            "block": self._block,
         }
 
     async def run(self) -> None:
@@ -137,11 +136,8 @@ class Worker:
         seeds: list[str],
         bind: str = "127.0.0.1:0",
         keys: str | None = None,
-        busy_timeout: float | None = None,
     ) -> dict[str, Any]:
-        """Open coordinators concurrently. `busy_timeout` overrides the preset from now on."""
-        if busy_timeout is not None:
-            self._config = self._config.but(busy_timeout=busy_timeout)
+        """Open coordinators concurrently."""
         called = stamp()
         async with trio.open_nursery() as nursery:
             for name in names:
@@ -312,11 +308,10 @@ class Worker:
         return {"members": sorted(self._instances[name].coordinator.get_members(group))}
 
     async def _keys(self, name: str) -> dict[str, Any]:
-        """Return the TCP listener port, each live node's key ids and the rejection counters."""
+        """Return the TCP listener port and the rejection counters."""
         coordinator = self._instances[name].coordinator
         return {
             "listener": int.from_bytes(coordinator.node.node_id[-2:], "big"),
-            "held": {node.name: node.key_ids for node in coordinator.nodes() if node.status.live},
             "refused": coordinator.stats()["refused"],
         }
 
@@ -354,12 +349,6 @@ class Worker:
             node_id = NodeId(clock.to_bytes(NODE_ID_BYTES, "big"))
             decode_register(MembershipRegister(GROUP, "node-0", clock, node_id, 1, NO_CAPABILITIES).packed)
         return {}
-
-    async def _block(self, seconds: float) -> dict[str, Any]:
-        """Block this application's loop, as a long computation would."""
-        called = stamp()
-        time.sleep(seconds)
-        return {"called": called, "returned": stamp()}
 
 
 def _live(coordinator: Coordinator) -> int:

@@ -74,13 +74,11 @@ SCRIPTS = {
     "Tests of real processes": {
         "sims.nemesis run": Script("guarantees under random faults", 90),
         "sims.nemesis plant": Script("show that its checks can fail", 10 * MINUTE, 10, "alternation"),
+        "sims.hostile": Script("floods, forgeries and replays", 5 * MINUTE, 60, "--seconds 4"),
         "sims.soak real": Script("memory leaks under load", 20 * MINUTE, 90, "--minutes 1"),
         "sims.run.real": Script("a scenario, simulated and real", 90),
     },
     "Benchmarks, which measure this machine": {
-        "sims.loopback": Script(
-            "clusters of real processes", 2 * MINUTE, 20, "--nodes 5 --rounds 3 --drain 2 --window 5"
-        ),
         "sims.peers": Script(
             "compare with Serf and kinship",
             7 * MINUTE,
@@ -100,7 +98,7 @@ SCRIPTS = {
             5 * MINUTE,
             40,
             "--joins 1000 --groups 800 --streams 300 --joined 500 --per-process 10 --members 1000 --rate 100 "
-            "--seconds 2",
+            "--nodes 32 --seconds 2",
         ),
         "sims.capacity": Script("memory of full tables", 20),
         "sims.startup": Script("CPU time of a start and join", 30),

@@ -18,13 +18,14 @@ import trio
 
 from gossipgroups import Key, KeyFile, KeyRing
 from gossipgroups.simulator.tables import Cell, Table
-from sims.loopback.group import GRACE, NAMES, group_of
-from sims.loopback.options import Options
 from sims.processes.cluster import WORKER_TIMEOUT, Cluster
+from sims.processes.group import NAMES, group_of
 from sims.processes.progress import Progress
 from sims.processes.worker import GROUP
 from sims.soak.growth import Tolerance, Verdict, judge, table
 
+GRACE = 5.0
+"""Seconds for the last changes to converge, before the views are compared."""
 GROUPS = [GROUP, *(f"soak-{number}" for number in range(3))]
 KINDS = {"rss": "RSS, KiB", "pss": "PSS, KiB", "uss": "USS, KiB", "blocks": "allocated blocks"}
 TOLERANCES = {
@@ -139,9 +140,8 @@ async def soak(plan: Plan, progress: Progress) -> Result:
     with tempfile.TemporaryDirectory() as folder:
         path = Path(folder, "cluster.keys")
         KeyFile(path).write(KeyRing([Key.generate(os.urandom)]))
-        options = Options(preset=plan.preset, limit=plan.limit)
         progress.doing("starting five processes")
-        async with group_of(options, keys=dict.fromkeys(NAMES, str(path))) as cluster:
+        async with group_of(plan.preset, plan.limit, keys=dict.fromkeys(NAMES, str(path))) as cluster:
             for group in GROUPS[1:]:
                 await cluster.request(NAMES[0], "create", within=WORKER_TIMEOUT, group=group)
             await cluster.observe(NAMES, GROUPS[1:])

@@ -13,9 +13,10 @@ from gossipgroups.events import Event
 from gossipgroups.protocol.convergence.operations import Done, Outcome
 from gossipgroups.protocol.groups.rules import Create, Join
 from gossipgroups.protocol.snapshot import Snapshot
-from sims import bulk
+from sims import bulk, bulk_nodes
 from sims.engine import Process, Simulation, Watcher
 from sims.measures.cluster import NOTHING, make_whole, start_nodes
+from sims.processes.progress import Progress
 
 FEW, MANY = 250, 1000
 GROWTH = 1.15
@@ -48,6 +49,16 @@ def test_command_measures_hosted_members_on_real_processes() -> None:
     assert result.exit_code == 0, result.output
     for what in ("a coordinator each", "idle traffic", "8 members", "among 32 members", "- 100 "):
         assert what in " ".join(result.output.split())
+
+
+@pytest.mark.long
+@pytest.mark.harness
+async def test_real_nodes_in_one_process_are_measured() -> None:
+    table = await bulk_nodes.measure([3, 5], 0.2, Progress())
+    costs = [bulk_nodes.Cost(*row) for row in table.rows]
+    assert [cost.nodes for cost in costs] == [3, 5]
+    for cost in costs:
+        assert min(cost.start_seconds, cost.change_seconds, cost.idle_milliseconds) > 0
 
 
 class Cluster(Watcher):

@@ -18,20 +18,20 @@ from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.keys import Key, KeyRing
 from gossipgroups.protocol.wire.codec import unpack_payload
 from gossipgroups.protocol.wire.seal import TaggedSeal, make_seal
-from sims.loopback.figures import AttackResult, Churn, Figure, Skipped
-from sims.loopback.group import NAMES
-from sims.loopback.hostile import measure
-from sims.loopback.hostile.packets import PacketBuilder, flood_of
-from sims.loopback.hostile.recorder import Recorder
-from sims.loopback.hostile.replays import Replayer
-from sims.loopback.hostile.scene import Source
-from sims.loopback.hostile.wire import Recorded, packet, udp
-from sims.loopback.options import Options, parse
-from sims.loopback.report import rows
+from sims.hostile import measure
+from sims.hostile.figures import AttackResult, Churn, Figure, Skipped
+from sims.hostile.options import Options, parse
+from sims.hostile.packets import PacketBuilder, flood_of
+from sims.hostile.recorder import Recorder
+from sims.hostile.replays import Replayer
+from sims.hostile.report import rows
+from sims.hostile.scene import Source
+from sims.hostile.wire import Recorded, packet, udp
+from sims.processes.group import NAMES
 from sims.processes.namespaces import unavailable_reason
 from tests.support.nodes import an_address, an_id
 
-SMALL = Options(phases=("hostile",), preset="local", seconds=0.6, rate=500, bound=60, limit=10)
+SMALL = Options(preset="local", seconds=0.6, rate=500, bound=60, limit=10)
 KEY = Key(bytes(range(32)))
 
 
@@ -208,8 +208,14 @@ def test_violated_limit_is_reported_as_a_failure() -> None:
 
 
 def test_hostile_options_set_duration_and_bound() -> None:
-    options = parse(["--hostile", "--seconds", "5", "--bound", "2"])
-    assert (options.phases, options.seconds, options.bound) == (("hostile",), 5, 2)
+    options = parse(["--seconds", "5", "--bound", "2"])
+    assert (options.seconds, options.bound) == (5, 2)
+
+
+def test_invalid_option_is_rejected(capsys: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(SystemExit):
+        parse(["--seconds", "0"])
+    assert "--seconds must be above 0" in capsys.readouterr().err
 
 
 def test_misdirected_datagram_is_not_replayed_to_its_intended_receiver() -> None:

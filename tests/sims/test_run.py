@@ -524,7 +524,6 @@ def test_every_script_is_listed() -> None:
         "sims.interfaces.section",
         "sims.interfaces.services",
         "sims.processes.worker",
-        "sims.loopback.flooder",
         "sims.nemesis.worker",
         "sims.partitioner.worker",
         "sims.peers.traffic",

@@ -21,14 +21,14 @@ from gossipgroups.protocol.receiving.filter import UNPROVED
 from gossipgroups.protocol.wire.codec import unpack_payload
 from gossipgroups.protocol.wire.messages import Cookie
 from gossipgroups.protocol.wire.seal import make_seal
-from sims.loopback.figures import AttackResult
-from sims.loopback.group import NAMES
-from sims.loopback.hostile.assaults import BURST_INTERVAL, tally, unrefused
-from sims.loopback.hostile.churn import FLOODED, Churn
-from sims.loopback.hostile.recorder import Recorder, header_of, recording
-from sims.loopback.hostile.scene import REPLY_TIMEOUT, Scene, Source
-from sims.loopback.hostile.wire import Recorded
+from sims.hostile.assaults import BURST_INTERVAL, tally, unrefused
+from sims.hostile.churn import FLOODED, Churn
+from sims.hostile.figures import AttackResult
+from sims.hostile.recorder import Recorder, header_of, recording
+from sims.hostile.scene import REPLY_TIMEOUT, Scene, Source
+from sims.hostile.wire import Recorded
 from sims.processes.cluster import WorkerFailed
+from sims.processes.group import NAMES
 
 REPLAYS_PER_BURST = 3
 """Recorded datagrams replayed per burst, each in several ways."""

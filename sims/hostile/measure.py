@@ -16,15 +16,14 @@ import trio
 
 from gossipgroups import Key, KeyFile, KeyRing
 from gossipgroups.config import DATAGRAM_BYTES
-from sims.loopback import figures
-from sims.loopback.figures import AttackResult, Figure, Rounds, Skipped
-from sims.loopback.group import NAMES, group_of
-from sims.loopback.hostile import assaults
-from sims.loopback.hostile.churn import FLOODED, Churn
-from sims.loopback.hostile.relay import free_addresses, relaying
-from sims.loopback.hostile.replays import replay
-from sims.loopback.hostile.scene import Scene
-from sims.loopback.options import Options
+from sims.hostile import assaults, figures
+from sims.hostile.churn import FLOODED, Churn
+from sims.hostile.figures import AttackResult, Figure, Rounds, Skipped
+from sims.hostile.options import Options
+from sims.hostile.relay import free_addresses, relaying
+from sims.hostile.replays import replay
+from sims.hostile.scene import Scene
+from sims.processes.group import NAMES, group_of
 from sims.processes.namespaces import open_network, unavailable_reason
 
 SIDES = (len(NAMES), 2)
@@ -140,7 +139,9 @@ async def open_scene(options: Options, *, keyed: bool, prefix: Sequence[str] = (
             relay = await stack.enter_async_context(relaying(binds[0]))
             seeds = [binds[0], str(relay.address)]
         keys = dict.fromkeys(NAMES, "plain" if path is None else str(path))
-        cluster = await stack.enter_async_context(group_of(options, NAMES, prefixes, binds, seeds, keys))
+        cluster = await stack.enter_async_context(
+            group_of(options.preset, options.limit, NAMES, prefixes, binds, seeds, keys)
+        )
         scene = Scene(options, cluster, network, key, path, binds, prefixes, relay)
         stack.callback(scene.close)
         yield scene

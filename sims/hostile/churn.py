@@ -14,10 +14,10 @@ from contextlib import asynccontextmanager
 import trio
 
 from gossipgroups.config import PRESETS
-from sims.loopback.figures import Rounds
-from sims.loopback.group import NAMES, changed
-from sims.loopback.hostile.scene import Scene
+from sims.hostile.figures import Rounds
+from sims.hostile.scene import Scene
 from sims.processes.cluster import WORKER_TIMEOUT, WorkerProcess
+from sims.processes.group import NAMES, changed
 
 FLOODED = NAMES[0]
 """The flood target, which is never killed."""

@@ -16,12 +16,12 @@ import trio
 
 from gossipgroups.protocol.ids import NODE_ID_BYTES, WILDCARD_ID, Address, NodeId
 from gossipgroups.protocol.wire.messages import COOKIE_BYTES
-from sims.loopback.figures import AttackResult
-from sims.loopback.group import NAMES
-from sims.loopback.hostile.churn import FLOODED, Churn
-from sims.loopback.hostile.packets import flood_of
-from sims.loopback.hostile.scene import REPLY_TIMEOUT, Refused, Scene, Source
+from sims.hostile.churn import FLOODED, Churn
+from sims.hostile.figures import AttackResult
+from sims.hostile.packets import flood_of
+from sims.hostile.scene import REPLY_TIMEOUT, Refused, Scene, Source
 from sims.processes.cluster import WORKER_TIMEOUT
+from sims.processes.group import NAMES
 
 BURST_INTERVAL = 0.02
 """Seconds between bursts."""

@@ -23,12 +23,12 @@ from gossipgroups.protocol.wire.codec import unpack_payload
 from gossipgroups.protocol.wire.header import HEADER_BYTES, unpack_header
 from gossipgroups.protocol.wire.messages import Cookie, Ping
 from gossipgroups.protocol.wire.seal import TAGGED_BYTES
-from sims.loopback.group import NAMES
-from sims.loopback.hostile.packets import PacketBuilder
-from sims.loopback.hostile.relay import Relay
-from sims.loopback.hostile.wire import packet, raw, tcp, udp
-from sims.loopback.options import Options
+from sims.hostile.options import Options
+from sims.hostile.packets import PacketBuilder
+from sims.hostile.relay import Relay
+from sims.hostile.wire import packet, raw, tcp, udp
 from sims.processes.cluster import WORKER_TIMEOUT, Cluster
+from sims.processes.group import NAMES
 from sims.processes.namespaces import Network
 
 ATTACKER, VICTIM = len(NAMES), len(NAMES) + 1

@@ -1,4 +1,4 @@
-"""Cluster setup for faults and attacks: every coordinator joins and watches one group."""
+"""Cluster setup: every coordinator joins and watches one group."""
 
 from __future__ import annotations
 
@@ -9,49 +9,45 @@ from typing import Any
 
 import trio
 
-from sims.loopback.options import Options
 from sims.processes.cluster import WORKER_TIMEOUT, Cluster, WorkerFailed, open_cluster
 from sims.processes.ledger import Change
 
 NAMES = [f"node-{index}" for index in range(5)]
-GRACE = 5.0
-"""Seconds to keep watching for unexpected events after a fault."""
 
 
 @asynccontextmanager
 async def group_of(
-    options: Options,
+    preset: str,
+    limit: float,
     names: Sequence[str] = NAMES,
     prefix: Sequence[Sequence[str]] = ((),),
     binds: Sequence[str] | None = None,
     seeds: Sequence[str] = (),
     keys: Mapping[str, str] | None = None,
-    busy_timeout: float | None = None,
 ) -> AsyncIterator[Cluster]:
     """Start a process for each name, with a coordinator that has joined the group and watches it.
 
+    `limit`: the timeout of each wait, in seconds.
     `prefix`: command prefixes, assigned round-robin. `binds`: the address of each coordinator.
     `seeds`: shared by all coordinators; defaults to the first coordinator.
     `keys`: each coordinator's key file or "plain", by its name; defaults to one key for the cluster.
     """
-    async with open_cluster(options.preset, f"loopback-{random.getrandbits(48):x}") as cluster:
+    async with open_cluster(preset, f"group-{random.getrandbits(48):x}") as cluster:
         workers = await cluster.spawn(len(names), prefix)
         known = list(seeds)
         for index, (worker, name) in enumerate(zip(workers, names, strict=True)):
             bind = "127.0.0.1:0" if binds is None else binds[index]
             file = None if keys is None else keys[name]
-            await cluster.open(
-                worker, [name], known, WORKER_TIMEOUT, bind=bind, keys=file, busy_timeout=busy_timeout
-            )
+            await cluster.open(worker, [name], known, WORKER_TIMEOUT, bind=bind, keys=file)
             known = known or [cluster.addresses[name]]
-        if await cluster.wait_all_live(options.limit) is None:
-            raise WorkerFailed(f"{len(names)} nodes did not see each other within {options.limit:g} s")
+        if await cluster.wait_all_live(limit) is None:
+            raise WorkerFailed(f"{len(names)} nodes did not see each other within {limit:g} s")
         await cluster.request(names[0], "create", within=WORKER_TIMEOUT)
         await cluster.observe(names)
         for name in names:
             change = cluster.ledger.expect("joined", name, names)
             await cluster.request(name, "join", within=WORKER_TIMEOUT)
-            await cluster.ledger.outcome(change, options.limit)
+            await cluster.ledger.outcome(change, limit)
         await trio.sleep(2)
         yield cluster
 

@@ -1,6 +1,6 @@
-"""Entry point for `python -m sims.loopback`.
+"""Entry point for `python -m sims.hostile`.
 
-Exits with status 0 only if every cluster converged with no missing or unexpected callbacks.
+Exits with status 0 only if no attack violated a limit.
 """
 
 from __future__ import annotations
@@ -11,11 +11,10 @@ import sys
 
 import trio
 
-from sims.loopback.faults import fault_steps, measure_faults
-from sims.loopback.figures import Figure
-from sims.loopback.options import CLUSTER_PHASES, Options, parse
-from sims.loopback.phases import measure, steps
-from sims.loopback.report import as_object, heading, rows, table, verdict
+from sims.hostile.figures import Figure
+from sims.hostile.measure import measure_hostile
+from sims.hostile.options import Options, parse
+from sims.hostile.report import as_object, heading, rows, table, verdict
 from sims.processes.cluster import WorkerFailed
 from sims.processes.progress import open_progress
 from sims.scripts.catalogue import announce
@@ -23,18 +22,17 @@ from sims.scripts.catalogue import announce
 
 async def _run(options: Options) -> dict[str, Figure]:
     figures: dict[str, Figure] = {}
-    clustered = bool(set(options.phases) & set(CLUSTER_PHASES))
-    with open_progress((steps(options) if clustered else 0) + fault_steps(options)) as progress:
-        if clustered:
-            figures |= await measure(options, progress)
-        figures |= await measure_faults(options, progress)
+    with open_progress(2) as progress:
+        for keyed in (False, True):
+            figures |= await measure_hostile(options, progress.doing, keyed=keyed)
+            progress.step()
     return figures
 
 
 def main() -> int:
     """Run the benchmark, print the results and return the exit status."""
     options = parse()
-    announce("sims.loopback", f"{', '.join(options.phases)} with --nodes {options.nodes}")
+    announce("sims.hostile", f"attacks on two clusters, for {options.seconds:g} s each")
     before = os.getloadavg()[0]
     figures: dict[str, Figure] = {}
     error: BaseException | None = None

@@ -13,7 +13,7 @@ import trio
 
 from gossipgroups.discovery.url import parse_endpoint
 from gossipgroups.protocol.ids import Address
-from sims.loopback.hostile.wire import Recorded, udp
+from sims.hostile.wire import Recorded, udp
 
 LOOPBACK = "127.0.0.1"
 

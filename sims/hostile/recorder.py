@@ -13,8 +13,8 @@ from gossipgroups.protocol.ids import Address, NodeId
 from gossipgroups.protocol.keys import KEY_ID_BYTES
 from gossipgroups.protocol.wire.header import HEADER_BYTES, Header, unpack_header
 from gossipgroups.protocol.wire.seal import SEALED, TAG_BYTES
-from sims.loopback.hostile.scene import ATTACKER, Scene
-from sims.loopback.hostile.wire import Recorded, listening, read_captured
+from sims.hostile.scene import ATTACKER, Scene
+from sims.hostile.wire import Recorded, listening, read_captured
 
 MAX_RECORDS = 20_000
 """Maximum number of recorded datagrams; the oldest are evicted first."""
