@@ -91,8 +91,6 @@ SCRIPTS = {
         "sims.calling": Script(
             "calls, beside httpx2 and HAProxy", 12 * MINUTE, 60, "--batches 5 --rounds 1 --seconds 3"
         ),
-        "sims.partitioner failover": Script("tooz partitioners after a kill", 60),
-        "sims.partitioner churn": Script("tooz partitioners under churn", 60),
         "sims.bulk": Script(
             "thousands of joins and members",
             5 * MINUTE,

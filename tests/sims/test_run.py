@@ -525,7 +525,6 @@ def test_every_script_is_listed() -> None:
         "sims.interfaces.services",
         "sims.processes.worker",
         "sims.nemesis.worker",
-        "sims.partitioner.worker",
         "sims.peers.traffic",
         "sims.peers.worker",
         "sims.processes.relay",

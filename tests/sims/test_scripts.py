@@ -128,7 +128,6 @@ def test_progress_in_a_pipe_is_a_line_now_and_then(monkeypatch: pytest.MonkeyPat
     [
         ("sims", "click", ".[sims]"),
         ("sims.experiments.rapid", "rich", ".[sims]"),
-        ("sims.partitioner failover", "tooz", ".[sims,tooz]"),
         (GUIDED, "atheris", "pip install atheris"),
     ],
 )

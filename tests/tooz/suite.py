@@ -22,8 +22,8 @@ from xml.etree import ElementTree
 import click
 
 from gossipgroups import Key, KeyFile, KeyRing
-from sims.partitioner.seed import running_seed
 from tests.tooz.postgresql import running_postgresql
+from tests.tooz.seed import running_seed
 
 MODULES = ("tooz.tests.test_coordination", "tooz.tests.test_partitioner")
 TESTS = {"6.3": 81, "9.2": 88}

@@ -6,7 +6,6 @@ Only processes started here are signalled, and all are killed when the block exi
 from __future__ import annotations
 
 import itertools
-import time
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
@@ -27,8 +26,6 @@ class Member:
     name: str
     process: trio.Process
     ring: frozenset[str] = frozenset()
-    at: float = 0.0
-    """Time of the last ring change."""
     leaving: bool = False
     """Whether a graceful stop was requested."""
     ended: trio.Event = field(default_factory=trio.Event)
@@ -50,18 +47,17 @@ class Crew:
         """Start one more member. It reports its ring once it has joined."""
         name = f"member-{next(self._numbers)}"
         url, poll = self._arguments
-        process = await spawn("sims.partitioner.worker", (url, name, "partitioned", str(poll)))
+        process = await spawn("tests.tooz.ring_member", (url, name, "partitioned", str(poll)))
         member = Member(name, process)
         self.live.append(member)
         self.all.append(member)
         self._nursery.start_soon(self._listen, member)
         return member
 
-    def kill(self, member: Member) -> float:
-        """Kill a member and return the time of the kill on the monotonic clock."""
+    def kill(self, member: Member) -> None:
+        """Kill a member."""
         self.live.remove(member)
         member.process.kill()
-        return time.monotonic()
 
     async def stop(self, member: Member) -> None:
         """Ask a member to leave gracefully."""
@@ -70,15 +66,15 @@ class Crew:
         assert member.process.stdin is not None
         await member.process.stdin.aclose()
 
-    async def agree(self) -> float | None:
-        """Wait until every ring matches the live members, and return the time of the last change."""
+    async def agree(self) -> bool:
+        """Wait until every ring matches the live members, and return whether that happened in time."""
         names = frozenset(member.name for member in self.live)
         with trio.move_on_after(LIMIT):
             while any(member.ring != names for member in self.live):
                 self._changed = trio.Event()
                 await self._changed.wait()
-            return max((member.at for member in self.live), default=0.0)
-        return None
+            return True
+        return False
 
     async def gone(self) -> None:
         """Wait for stopping members to exit, recording an error for any that do not."""
@@ -92,8 +88,7 @@ class Crew:
 
     async def _listen(self, member: Member) -> None:
         def record(report: dict[str, Any]) -> None:
-            if member.ring != frozenset(report["ring"]):
-                member.ring, member.at = frozenset(report["ring"]), report["at"]
+            member.ring = frozenset(report["ring"])
             if report["trouble"]:
                 member.problems.append(f"{member.name}: {report['trouble']}")
             self._changed.set()

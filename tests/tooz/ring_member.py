@@ -1,8 +1,7 @@
-"""One member of a partitioned group: `worker URL MEMBER GROUP SECONDS`.
+"""One member of a partitioned group: `ring_member URL MEMBER GROUP SECONDS`.
 
 The worker calls `run_watchers` every SECONDS and exits on EOF. It writes a JSON line when its ring changes or
-tooz raises an error: `{"at": 81.2, "ring": ["a", "b"], "trouble": null}`. The timestamp is taken from the
-machine-wide CLOCK_MONOTONIC after `run_watchers` returns.
+tooz raises an error: `{"ring": ["a", "b"], "trouble": null}`.
 """
 
 from __future__ import annotations
@@ -10,7 +9,6 @@ from __future__ import annotations
 import json
 import sys
 import threading
-import time
 
 from tooz import coordination
 
@@ -37,7 +35,7 @@ def main(url: str, member: str, group: str, seconds: str) -> None:
         ring = sorted(node_id.decode() for node_id in partitioner.ring.nodes)
         if (ring, problem) != last_report:
             last_report = ring, problem
-            print(json.dumps({"at": time.monotonic(), "ring": ring, "trouble": problem}), flush=True)
+            print(json.dumps({"ring": ring, "trouble": problem}), flush=True)
         stopping.wait(float(seconds))
     coordinator.stop()
 
