@@ -25,7 +25,6 @@ from sims.scorecard.commit import play_commit
 from sims.scorecard.play import list_cases, play_cases
 from sims.scorecard.reasons import Reason, Subject, load_reasons
 from sims.scorecard.report import describe, describe_calibration, describe_small_steps, tabulate
-from sims.scorecard.retired import load_retired
 from sims.scorecard.rounds import play_and_confirm
 from sims.scorecard.scores import Scores, cluster_of, load_baselines, load_scores, newest_release, save_scores
 from sims.scorecard.verdicts import find_differences, find_missing_rows, find_newer_clusters, find_small_steps
@@ -48,7 +47,7 @@ TRIALS = 200
     "--against",
     multiple=True,
     metavar="RELEASE|FILE",
-    help="Compare with this release or saved run, instead of the stored baselines. Repeatable.",
+    help="Compare with this stored baseline or saved run, instead of all stored baselines. Repeatable.",
 )
 @click.option(
     "--load",
@@ -96,10 +95,7 @@ def main(  # noqa: PLR0913  (one per option)
     try:
         stored = load_baselines()
         reasons = load_reasons(stored)
-        baselines = {}
-        for name in against or stored:
-            baselines[name], earlier_reasons = _find_baseline(name, stored)
-            reasons |= earlier_reasons
+        baselines = {name: _find_baseline(name, stored) for name in against or stored}
         if calibrate:
             for name in against or [newest_release(stored)]:
                 _calibrate(name, baselines[name], clusters)
@@ -120,17 +116,14 @@ def main(  # noqa: PLR0913  (one per option)
     sys.exit(0 if _report(scores, baselines, reasons) else 1)
 
 
-def _find_baseline(name: str, stored: Mapping[str, Scores]) -> tuple[Scores, dict[Subject, Reason]]:
-    """Return a baseline, and its reasons if the checkout no longer has them."""
+def _find_baseline(name: str, stored: Mapping[str, Scores]) -> Scores:
     if name in stored:
-        return stored[name], {}
+        return stored[name]
     if Path(name).is_file():
-        return load_scores(Path(name)), {}
-    if retired := load_retired(name):
-        return retired
+        return load_scores(Path(name))
     raise ValueError(
-        f"cannot find the baseline {name!r}; name a saved run, one of {', '.join(stored)}, "
-        "or the full version of another release since 0.4.0, which needs git's whole history"
+        f"cannot find the baseline {name!r}; name a saved run, or one of {', '.join(stored)}. "
+        "For another release, first save its run with --commit COMMIT --save FILE"
     )
 
 

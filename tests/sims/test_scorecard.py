@@ -2,7 +2,7 @@
 
 from copy import deepcopy
 from dataclasses import replace
-from functools import cache, partial
+from functools import partial
 from itertools import combinations
 from statistics import fmean, pstdev
 
@@ -24,7 +24,6 @@ from sims.scorecard.figures import FIGURES, TOLERANCES, is_small_step, significa
 from sims.scorecard.meter import Meter
 from sims.scorecard.play import list_cases, play
 from sims.scorecard.reasons import Reason, Subject, load_reasons
-from sims.scorecard.retired import load_retired
 from sims.scorecard.rounds import ROUNDS_TO_FAIL, play_and_confirm
 from sims.scorecard.scores import (
     BASELINES,
@@ -37,6 +36,7 @@ from sims.scorecard.scores import (
 from sims.scorecard.shift import deviations, standard_score
 from sims.scorecard.verdicts import find_differences, find_missing_rows
 from sims.scorecard.world import GROUP, TOPIC, Setup
+from tests.sims.retired_baselines import retired
 from tests.support.releases import LAST_RELEASE, Release
 
 STORED = load_baselines()
@@ -45,14 +45,6 @@ ANCHOR = "0.7.0"
 REASON = (
     '[[reason]]\nrelease = "0.7.0"\nrow = "lan3 add_one"\nfigure = "bytes"\nceiling = 9\nwhy = "Pings."\n'
 )
-
-
-@cache
-def retired(name):
-    """Return a baseline from git. Those of 0.5.0 and 0.8.0 have real regressions for the verdicts to find."""
-    Release.from_git(LAST_RELEASE)  # skips without git history
-    scores, _reasons = load_retired(name)
-    return scores
 
 
 @pytest.fixture
@@ -292,18 +284,7 @@ def test_command_compares_with_all_baselines_by_default(run_of_0_5):
     assert result.exit_code == 1
     for release in (ANCHOR, NEWEST):
         assert f"WORSE than {release}: job6 rolling_restart, idle" in result.output
-    assert invoke("job6", "--load", run_of_0_5, "--against", "0.5.0").exit_code == 0
-
-
-@pytest.mark.parametrize("name", ["0.4.0", "0.5.0", "0.6.0", "0.8.0", "0.9.0", "hosted5"])
-def test_retired_baseline_still_excuses_its_accepted_losses(name, tmp_path):
-    """Release 0.10.0 passed against each of them, with the reasons of that time."""
-    assert retired(name)
-    run = tmp_path / "run.json"
-    save_scores(retired("0.10.0"), run)
-    result = invoke("--load", run, "--against", name)
-    assert result.exit_code == 0
-    assert f"rows against {name}: 0 worse without a reason" in result.output
+    assert invoke("job6", "--load", run_of_0_5, "--against", run_of_0_5).exit_code == 0
 
 
 def test_last_release_passes_against_the_anchor():
@@ -348,8 +329,10 @@ def test_cluster_that_releases_cannot_play_is_compared_with_its_first_recording(
     row, scores = "hosted5 kill_beside_flood", deepcopy(baselines["hosted5"])
     scores[row]["idle"] = [seconds + 0.2 for seconds in scores[row]["idle"]]
     save_scores(scores, tmp_path / "run.json")
-    result = invoke("--load", tmp_path / "run.json", "--against", "hosted5")
-    assert f"WORSE than hosted5: {row}, idle" in result.output
+    first = tmp_path / "hosted5.json"
+    save_scores(baselines["hosted5"], first)
+    result = invoke("--load", tmp_path / "run.json", "--against", first)
+    assert f"WORSE than {first}: {row}, idle" in result.output
 
 
 def test_later_file_replaces_whole_clusters(tmp_path):
