@@ -1,22 +1,14 @@
-"""The attacker's sockets: namespaced, raw and packet capture.
-
-A socket stays in the namespace where it was created, whichever thread uses it. A short-lived thread therefore
-enters the namespace to create it, leaving the rest of the process unaffected.
-"""
+"""The attacker's sockets: namespaced, raw and packet capture."""
 
 from __future__ import annotations
 
-import os
 import socket
 import struct
-import threading
-from collections.abc import Callable
-from pathlib import Path
 from typing import NamedTuple
 
 from gossipgroups.protocol.ids import Address
+from sims.processes.namespaces import create_in_namespace
 
-NAMESPACES = Path("/run/netns")
 _ETH_P_ALL = 3
 _ETHERNET = 14
 """Ethernet header size. The last two bytes are the EtherType."""
@@ -32,29 +24,6 @@ class Recorded(NamedTuple):
     source: Address
     target: Address
     datagram: bytes
-
-
-def create_in_namespace(namespace: str | None, make: Callable[[], socket.socket]) -> socket.socket:
-    """Create a socket in `namespace`, or in the current namespace if it is `None`."""
-    if namespace is None:
-        return make()
-    made: list[socket.socket] = []
-    failed: list[OSError] = []
-
-    def work() -> None:
-        try:
-            with (NAMESPACES / namespace).open() as file:
-                os.setns(file, os.CLONE_NEWNET)
-            made.append(make())
-        except OSError as error:
-            failed.append(error)
-
-    thread = threading.Thread(target=work)
-    thread.start()
-    thread.join()
-    if failed:
-        raise failed[0]
-    return made[0]
 
 
 def udp(namespace: str | None, address: Address) -> socket.socket:

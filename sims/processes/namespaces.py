@@ -11,9 +11,11 @@ from __future__ import annotations
 
 import os
 import shutil
+import socket
 import subprocess
 import sys
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
 from itertools import count
 
@@ -21,6 +23,25 @@ import trio
 
 PORT = 7946
 _network_numbers = count()
+
+
+def enter_namespace(name: str) -> None:
+    """Move the calling thread into the network namespace with this name."""
+    with open(f"/run/netns/{name}", "rb") as file:
+        os.setns(file, os.CLONE_NEWNET)
+
+
+def create_in_namespace(name: str | None, make: Callable[[], socket.socket]) -> socket.socket:
+    """Create a socket in the named namespace, or in the current one if `name` is `None`.
+
+    A socket stays in the namespace where it was created, whichever thread uses it. A short-lived thread
+    therefore enters the namespace, which leaves the rest of the process unaffected.
+    """
+    if name is None:
+        return make()
+    with ThreadPoolExecutor(1) as thread:
+        thread.submit(enter_namespace, name).result()
+        return thread.submit(make).result()
 
 
 def unavailable_reason() -> str | None:

@@ -20,6 +20,7 @@ from itertools import count
 from pathlib import Path
 
 from gossipgroups import Key
+from sims.processes.namespaces import enter_namespace
 from tests.sdks.journal import Journal
 from tests.sdks.work import CONCURRENCY, GROUPS, PARTS, PATIENCE, WEB_ADDRESS, client_of
 from tests.support.process import spawned
@@ -43,8 +44,7 @@ def url_on(address):
 
 
 def run_on_host(namespace, program, *arguments):
-    with open(f"/run/netns/{namespace}") as file:
-        os.setns(file, os.CLONE_NEWNET)
+    enter_namespace(namespace)
     os.environ.update(KEY)
     asyncio.run(pkgutil.resolve_name(program)(*arguments))
 

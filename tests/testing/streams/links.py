@@ -3,16 +3,15 @@
 One trio task can use the sockets of both hosts, so that a test reads as a single script.
 """
 
-import os
 import socket
 import struct
 import subprocess
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, asynccontextmanager
 
 import trio
 
 from gossipgroups.testing import SimulatedNetwork
+from sims.processes.namespaces import create_in_namespace
 
 ADDRESSES = {"client": "10.0.0.1", "server": "10.0.0.2"}
 SERVER = (ADDRESSES["server"], 80)
@@ -71,13 +70,8 @@ class RealLink(Link):
         subprocess.run([*self._hosts["server"].within, *shape.split()], check=True)
 
     async def socket(self, host):
-        def create():
-            with open(f"/run/netns/{self._hosts[host].name}") as namespace:
-                os.setns(namespace, os.CLONE_NEWNET)
-            return socket.socket()
-
-        with ThreadPoolExecutor(1) as thread:  # a namespace applies to one thread, which then ends
-            return self.sockets.enter_context(trio.socket.from_stdlib_socket(thread.submit(create).result()))
+        created = create_in_namespace(self._hosts[host].name, socket.socket)
+        return self.sockets.enter_context(trio.socket.from_stdlib_socket(created))
 
     def cut(self, to):
         self._hosts[to].nft("add rule ip faults input ip protocol tcp drop")
