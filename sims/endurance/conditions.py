@@ -8,6 +8,7 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 import trio
 
 from gossipgroups import Key, KeyRing
+from sims.endurance.churn import churn
 from sims.endurance.cluster import HEARTBEAT_PERIODS, KEYS, Cluster
 
 OTHER_KEY = Key(bytes(range(1, 33)))
@@ -103,6 +104,20 @@ async def _crash_loop(cluster: Cluster) -> AsyncIterator[None]:
         nursery.start_soon(crash_repeatedly)
         yield
         nursery.cancel_scope.cancel()
+
+
+@_condition
+async def _churn(cluster: Cluster) -> AsyncIterator[None]:
+    await cluster.start()
+    host = cluster.victim.host
+    address = cluster.network.address(host)
+    cluster.network.crash(host)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(churn, cluster)
+        yield
+        nursery.cancel_scope.cancel()
+    cluster.network.move(host, address)
+    cluster.launch(cluster.victim)
 
 
 @_condition

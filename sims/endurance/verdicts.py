@@ -9,14 +9,19 @@ from dataclasses import dataclass
 from math import ceil, inf
 
 from gossipgroups.protocol.groups.tombstones import HEAP_SLACK
+from gossipgroups.protocol.snapshot import SHARD_COUNT
+from gossipgroups.protocol.swim.detours import DETOUR_TTL
+from sims.endurance.cluster import HEARTBEAT_PERIODS
 from sims.endurance.memory import BYTES, CAPACITIES
 from sims.endurance.run import DAY, HOUR, SAMPLES, Plan, Recording, record
 from sims.soak.growth import Tolerance, judge, series_of
-from sims.soak.virtual import COUNTS
 
+COUNTS = Tolerance(0.05, 3, 0.25, 10)
+"""The tolerance for the length of a collection, unless `MEMORY` has another."""
 MEMORY = {
     BYTES: Tolerance(0.05, 8192, 0.15, 32_768),
     "Tombstones._queue": Tolerance(0.5, HEAP_SLACK, 0.5, HEAP_SLACK),  # compacted only when it is long
+    "ShardedViews._shards": Tolerance(0, 0, 0, 0, SHARD_COUNT),  # a shard stays when it becomes empty
     **{name: Tolerance(0, 0, 0, 0, capacity) for name, capacity in CAPACITIES.items()},
 }
 RATES = {"datagrams": ("traffic", 50), "bytes": ("traffic", 5000), "lines": ("log", 10)}
@@ -50,12 +55,18 @@ class Result:
             return
         if not (self.brief.had_effect and self.lasting.had_effect):
             yield "effect", "the cluster was healthy during the fault, so the run proves nothing"
+        tolerances = MEMORY | {"Detours._detours": self._detour_tolerance()}
         for name, sizes in series_of(self.lasting.memory).items():
-            verdict = judge(name, sizes, MEMORY.get(name.partition(" ")[2], COUNTS))
+            verdict = judge(name, sizes, tolerances.get(name.partition(" ")[2], COUNTS))
             if verdict.grew:
                 yield "memory", verdict.complaint
         yield from self._rate_failures()
         yield from self._recovery_failures()
+
+    def _detour_tolerance(self) -> Tolerance:
+        """The detour to a departed node is kept for a fixed time, which a short run does not outlast."""
+        departures = ceil(DETOUR_TTL / (HEARTBEAT_PERIODS * self.plan.config.probe_period))
+        return Tolerance(0, 0, 0, 0, self.plan.nodes + departures)
 
     def _rate_failures(self) -> Iterator[tuple[str, str]]:
         middle, last = self.third(1), self.third(2)

@@ -7,6 +7,7 @@ import trio
 from click.testing import CliRunner
 
 from gossipgroups.logs import logger
+from gossipgroups.protocol.convergence.tracker import ConvergenceTracker
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.swim import connections
 from gossipgroups.runtime.application_lease import Lease
@@ -57,6 +58,14 @@ def test_backoff_overflow_causes_nonzero_exit_status(monkeypatch, internal_error
     result = command("tcp-refused --hours=9 --slowdown=100")
     assert result.exit_code == 1
     assert "OverflowError" in result.output
+
+
+@pytest.mark.harness
+def test_churn_names_a_collection_that_keeps_deleted_groups(monkeypatch):
+    monkeypatch.setattr(ConvergenceTracker, "forget", lambda self, group: None)
+    result = command("churn --hours=0.05 --slowdown=1")
+    assert result.exit_code == 1
+    assert "ConvergenceTracker._scopes grew" in result.output
 
 
 @pytest.mark.harness

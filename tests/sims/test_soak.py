@@ -2,26 +2,17 @@
 
 from __future__ import annotations
 
-from collections import deque
-from itertools import pairwise
 from typing import Any
 
 import pytest
-from click.testing import CliRunner
 
-from gossipgroups.protocol.convergence.tracker import ConvergenceTracker
 from sims.processes.progress import Progress
 from sims.soak import real
-from sims.soak.__main__ import main
-from sims.soak.graph import bytes_of, tables_of
 from sims.soak.growth import MIN_SAMPLES, Tolerance, Verdict, judge, series_of
-from sims.soak.virtual import Plan, Soak
-from tests.support.nodes import Wire
 
 pytestmark = pytest.mark.usefixtures("untraced")
 
 TOLERANCE = Tolerance(0.05, 2, 0.25, 5)
-SHORT = Plan(hours=1.2, nodes=5, forget_after=300.0, every=60.0)
 
 
 def verdict(samples: list[float], tolerance: Tolerance = TOLERANCE) -> Verdict:
@@ -54,66 +45,6 @@ def test_too_few_samples_are_rejected() -> None:
 
 def test_missing_sample_values_default_to_zero() -> None:
     assert series_of([{"a": 1.0}, {"b": 2.0}]) == {"a": [1.0, 0.0], "b": [0.0, 2.0]}
-
-
-def test_each_node_collection_is_counted_once() -> None:
-    node = Wire(2).nodes[0]
-    tables, size = tables_of(node), bytes_of(node)
-    assert tables["state.replica.nodes"] == len(node.state.replica.nodes) == 1
-    assert not any("._replica" in path for path in tables), "a shared object was counted twice"
-    node.kept = deque([b"1", b"2"])  # type: ignore[attr-defined]
-    node.state.replica.groups["nested"] = {"a": [1, 2, 3]}  # type: ignore[assignment]
-    grown = tables_of(node)
-    assert grown["kept"] == 2
-    assert (grown["state.replica.groups"], grown["state.replica.groups[]"]) == (1, 1)
-    assert grown["state.replica.groups[][]"] == 3
-    assert bytes_of(node) > size
-
-
-def test_virtual_soak_reports_only_the_injected_leak() -> None:
-    soak = Soak(SHORT)
-    node = soak.workload.steady[0].node
-    node.unseen = []  # type: ignore[attr-defined]
-    soak.run(lambda: node.unseen.append(len(node.unseen)))  # type: ignore[attr-defined]
-    assert len(soak.samples) == SHORT.samples
-    # In so short a run, the number of tombstones varies by more than the tolerance.
-    noise = {
-        one.complaint for one in soak.verdicts() if "tombstones" in one.name and one.last < 1.5 * one.middle
-    }
-    problems = [problem for problem in soak.problems() if problem not in noise]
-    assert len(problems) == 1, "only the injected leak should grow"
-    assert problems[0].startswith("unseen grew")
-    tombstones = [sample["tombstones"] for sample in soak.samples]
-    gone = soak.workload.tally["group deleted"] + soak.workload.tally["machine lost"]
-    assert gone > 0
-    assert any(new < old for old, new in pairwise(tombstones)), "tombstones should expire"
-    assert "unseen" in {row[0] for row in soak.tables()[0].rows}
-    soak.workload.tally.pop("machine lost")
-    assert "machine lost" in soak.problems()[-1]
-
-
-def test_virtual_soak_names_a_collection_that_is_never_cleared(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(ConvergenceTracker, "forget", lambda self, group: None)
-    soak = Soak(SHORT)
-    soak.run()
-    (problem,) = soak.problems()
-    assert problem.startswith("_convergence._scopes grew")
-
-
-@pytest.mark.parametrize(
-    ("hours", "status", "message"), [("0.6", 0, "nothing grew"), ("0.2", 1, "never occurred:")]
-)
-def test_exit_status_reflects_the_result(hours: str, status: int, message: str) -> None:
-    arguments = ["virtual", "--hours", hours, "--nodes", "5", "--forget-after", "120", "--seed", "1"]
-    result = CliRunner().invoke(main, arguments)
-    assert result.exit_code == status, result.output
-    assert message in result.output
-
-
-def test_virtual_soak_too_short_for_warm_up_is_rejected() -> None:
-    result = CliRunner().invoke(main, ["virtual", "--hours", "1"])
-    assert result.exit_code == 2
-    assert "too short" in result.output
 
 
 @pytest.mark.long
