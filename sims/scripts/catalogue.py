@@ -105,6 +105,8 @@ FIRST = {
     "sims run": "what a fault does to a cluster",
     "sims.experiments.swim": "the SWIM paper, with a plot",
     "sims.report": "the results so far, as a page",
+    "sims.explore": "a search for protocol bugs",
+    "sims.scorecard": "whether a change made it worse",
 }
 
 

@@ -32,7 +32,7 @@ from sims.run.simulate import schedule_of, simulate
 from sims.schedules import BadDocument, dump, load
 from sims.schedules.schedule import begin
 from sims.schedules.steps import Launch
-from sims.scripts.catalogue import SCRIPTS
+from sims.scripts.catalogue import FIRST, SCRIPTS
 from tests.conftest import without_shift
 
 ROOT = Path(__file__).parents[2]
@@ -533,6 +533,9 @@ def test_every_script_is_listed() -> None:
     assert scripts - subprocesses == {script.split()[0] for script in listed}
     lines = invoke().stdout.splitlines()
     assert all(any(line.startswith(f"  {script} ") for line in lines) for script in listed)
+    assert lines[0] == "Try these first"
+    for line, script in zip(lines[1 : lines.index("")], FIRST, strict=True):
+        assert line.startswith(f"  python -m {script} ")
     assert max(map(len, lines)) <= 80
 
 
