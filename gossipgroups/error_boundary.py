@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from types import TracebackType
 
-from gossipgroups.logs import logger
+from gossipgroups.logs import is_worth_logging, logger
 
 
 class ErrorBoundary:
@@ -22,11 +22,11 @@ class ErrorBoundary:
         self._strict = strict
 
     def report(self, error: Exception) -> None:
-        """Log the 1st, 2nd, 4th, 8th, … error, so that a permanent one does not fill the log."""
+        """Log ever fewer of the errors, so that a permanent one does not fill the log."""
         if self._strict:
             raise error
         self.errors += 1
-        if self.errors.bit_count() == 1:
+        if is_worth_logging(self.errors):
             logger.error(
                 "internal error in %(component)s (%(count)d so far): %(effect)s; please report this bug",
                 component=self._component,

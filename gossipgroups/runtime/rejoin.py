@@ -14,7 +14,7 @@ from functools import partial
 from typing import NamedTuple
 
 from gossipgroups.errors import CoordinatorClosed
-from gossipgroups.logs import logger
+from gossipgroups.logs import is_worth_logging, logger
 from gossipgroups.protocol.groups.memberships import Memberships
 from gossipgroups.protocol.groups.rules import Join, Leave, LeaveAll, Settle, Update
 from gossipgroups.protocol.ids import CLAIM_GROUPS
@@ -164,7 +164,7 @@ class Rejoiner:
             return  # the application has joined or left since, and gets its own result
         del self._restored[key]
         self._failures += 1
-        if self._failures.bit_count() == 1:  # 1, 2, 4, 8, …: many hosted members must not fill the log
+        if is_worth_logging(self._failures):  # many hosted members must not fill the log
             logger.warning(
                 "coordinator %(coordinator)r cannot rejoin group %(group_id)r as %(member_id)r after its "
                 "lease expired: %(error)s (memberships lost so far: %(count)d)",
