@@ -98,29 +98,10 @@ class _Observed(Generator[Any, Any, Any]):
         awaited = self._coroutine.throw(error, *details)
         if isinstance(error, asyncio.CancelledError):
             self._record(error)
-            # Repeat it within this step. By the next, a busy queue would have completed another `wait_for`.
-            if _is_discarded_by_wait_for(error) and _cancel_at_once(awaited):
-                return self.throw(asyncio.CancelledError(*error.args))
         return awaited
 
     def close(self) -> None:
         self._coroutine.close()
-
-
-def _is_discarded_by_wait_for(error: BaseException) -> bool:
-    """Before Python 3.12, `wait_for` prefers a result that is ready to a cancellation."""
-    if sys.version_info >= (3, 12) or error.__traceback__ is None:
-        return False
-    catcher = error.__traceback__.tb_frame
-    if catcher.f_code is not getattr(asyncio.tasks.wait_for, "__code__", None):
-        return False
-    awaited = catcher.f_locals["fut"]
-    return asyncio.isfuture(awaited) and awaited.done() and not awaited.cancelled()
-
-
-def _cancel_at_once(awaited: asyncio.Future[Any] | None) -> bool:
-    """Cancel what a coroutine waits for. Returns false if that is a task, which must end first."""
-    return awaited is None or (awaited.cancel() and awaited.cancelled())
 
 
 async def wait_for_tasks(tasks: Collection[ManagedTask], until: float | None = None) -> None:
