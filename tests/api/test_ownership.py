@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections import Counter
+from hashlib import blake2b
+from math import log
 from typing import Any
 from uuid import UUID
 
@@ -11,6 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import gossipgroups as gg
+from gossipgroups import ownership
 
 KEYS = ("red", "green", "blue", b"\xff")
 NAMES = st.text(min_size=1, max_size=8)
@@ -31,6 +34,51 @@ def test_owner_is_independent_of_member_order(members: set[str], key: str, rando
 @given(MEMBERS, NAMES, st.text())
 def test_join_moves_keys_only_to_the_new_member(members: set[str], new: str, key: str) -> None:
     assert gg.owner(members | {new}, key) in (gg.owner(members, key), new)
+
+
+def defined_owner(weights: dict[bytes, float], key: bytes) -> str | None:
+    """Compute the owner as every release must, without any shortcut."""
+    hashed_key, scores = blake2b(key, digest_size=8).digest(), []
+    for name, weight in weights.items():
+        uniform = int.from_bytes(blake2b(name, digest_size=8, key=hashed_key).digest())
+        if weight:
+            scores.append((-log((uniform + 1) / 2**64) / weight, name.decode("utf-8", "surrogateescape")))
+    return min(scores)[1] if scores else None
+
+
+@given(
+    st.sampled_from([b"", b"h", b"host-", "é".encode()]),
+    st.dictionaries(st.binary(max_size=4) | st.binary(min_size=120, max_size=140), st.floats(0, 1e9)),
+    st.binary(),
+)
+def test_owner_follows_its_definition(prefix: bytes, suffixes: dict[bytes, float], key: bytes) -> None:
+    weights: Any = {prefix + suffix: weight for suffix, weight in suffixes.items() if prefix + suffix}
+    assert gg.owner(weights, key) == defined_owner(weights, key)
+    assert gg.owner(iter(weights), key) == defined_owner(dict.fromkeys(weights, 1), key)
+
+
+def test_lower_member_id_wins_if_scores_are_rounded_to_a_tie(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Finding such names would take about 100 million hashes."""
+    hashes = [(3 << 62).to_bytes(8), ((3 << 62) + 1000).to_bytes(8)]
+    monkeypatch.setattr(ownership.Owners, "_hashes", lambda self, key: hashes.copy())
+    assert gg.owner(["a", "b"], "key") == gg.owner(["b", "a"], "key") == "a"
+
+
+def test_owner_follows_changes_to_the_callers_collection() -> None:
+    members, weights = ["a"], {"a": 1, "b": 0}
+    assert gg.owner(members, "key") == gg.owner(weights, "key") == "a"
+    members[0] = "b"
+    weights.update(a=0, b=1)
+    assert gg.owner(members, "key") == gg.owner(weights, "key") == "b"
+
+
+def test_unchanged_members_are_validated_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    checked: list[str] = []
+    monkeypatch.setattr(ownership, "check_name", lambda what, name: checked.append(name) or name)
+    members = [f"validated-once-{number}" for number in range(5)]
+    for key in KEYS:
+        gg.owner(frozenset(members), key)
+    assert sorted(checked) == members
 
 
 def test_keys_are_distributed_by_weight() -> None:
