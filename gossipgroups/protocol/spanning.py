@@ -21,7 +21,9 @@ HOPS = 8
 
 def tree_of(live: LiveSet, digest: int) -> SpanningTree:
     """Return the tree over the live nodes whose root `digest` selects, with suspects excluded."""
-    return _tree(digest, len(live.ids), live.suspect_mask() if live.suspects else 0)
+    size = len(live.ids)
+    # Reduce the digest first, so that thousands of open scopes share a few cached trees.
+    return _tree(digest % size, size, live.suspect_mask() if live.suspects else 0)
 
 
 @lru_cache(maxsize=64)
