@@ -106,7 +106,7 @@ def test_query_commands_avoid_heavy_imports() -> None:
             done = run_code(code.format(command))
             assert "one" in done.stdout, done.stderr
             imported = set(done.stdout.splitlines()[-1].split())
-            assert imported - standard == {"gossipgroups", "click", "rich"}
+            assert imported - standard == {"gossipgroups", "click"}
             assert not imported & {"asyncio", "concurrent", "multiprocessing", "ssl", "unittest"}
             done = run_code(code.format([*command, "--json"]))
             assert "rich" not in done.stdout.splitlines()[-1].split()

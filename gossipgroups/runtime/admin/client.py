@@ -9,8 +9,9 @@ import json
 import socket
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack
+from itertools import islice
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Any
+from typing import IO, TYPE_CHECKING
 
 from gossipgroups.clocks import monotonic
 from gossipgroups.errors import GossipError, GroupNotCreated
@@ -109,7 +110,7 @@ def _send_request(path: Path, command: Fields, timeout: float) -> socket.socket:
 def _read(connection: socket.socket, command: Fields) -> list[Fields]:
     """Read the rows of a reply. Raises the errors of `query`."""
     with connection.makefile("rb") as lines:
-        header = _read_line(lines)
+        [header] = _read_rows(lines, 1)
         if header.get("version") != VERSION:
             raise GossipError(
                 f"the node uses admin protocol version {header.get('version')}; use a matching CLI"
@@ -118,11 +119,13 @@ def _read(connection: socket.socket, command: Fields) -> list[Fields]:
             raise GroupNotCreated(str(command.get("group")))
         if "error" in header:
             raise GossipError(header["message"])
-        return [_read_line(lines) for _ in range(header["rows"])]
+        return _read_rows(lines, header["rows"])
 
 
-def _read_line(lines: IO[bytes]) -> Any:
-    line = lines.readline()
-    if not line.endswith(b"\n"):
+def _read_rows(stream: IO[bytes], count: int) -> list[Fields]:
+    """Read JSON Lines. Parsing them as one array takes half the time, and shares their keys."""
+    lines = list(islice(stream, count))
+    if len(lines) < count or (lines and not lines[-1].endswith(b"\n")):
         raise ConnectionResetError("incomplete reply")
-    return json.loads(line)
+    rows: list[Fields] = json.loads(b"[%b]" % b",".join(lines))
+    return rows
