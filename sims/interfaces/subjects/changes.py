@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import ExitStack
+from dataclasses import replace
 from functools import partial
 from itertools import count
 from typing import Any
@@ -62,11 +63,9 @@ def measure(extent: Extent) -> Iterator[Row]:
                 yield timings.row(f"{what}, among {size:,} members", what, REDIS, measure)
 
         yield from compare_change("a join and a leave", _join_and_leave)
-        batches = {
-            "burst": looped(join_and_leave_at_once),
-            REDIS: lambda bursts: looped(partial(_join_and_leave, redis))(bursts * burst),
-        }
-        yield time_changes(batches).row(f"{burst:,} joins at once, and their leaves", "burst", REDIS)
+        batches = {"burst": looped(join_and_leave_at_once), REDIS: looped(partial(_join_and_leave, redis))}
+        row = time_changes(batches).row(f"each of {burst:,} joins at once, and its leave", "burst", REDIS)
+        yield replace(row, ours=[seconds / burst for seconds in row.ours])
         for driver in (ours, redis):
             driver.join_group(GROUP).get()
         yield from compare_change("an update", _update)
