@@ -1,1 +1,1 @@
-"""Benchmarks of `gossipgroups.calling`: its CPU time, and its failed requests beside HAProxy's."""
+"""Benchmark of `gossipgroups.calling`: its failed requests beside HAProxy's."""

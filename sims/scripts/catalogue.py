@@ -80,11 +80,9 @@ SCRIPTS = {
             "--nodes 4 --rounds 1 --drain 2 --window 5 --hold 2",
         ),
         "sims.interfaces": Script(
-            "each feature beside a baseline", 4 * MINUTE, 60, "--size small --rounds 1"
+            "each feature beside a baseline", 8 * MINUTE, 90, "--size small --rounds 1"
         ),
-        "sims.calling": Script(
-            "calls, beside httpx2 and HAProxy", 12 * MINUTE, 60, "--batches 5 --rounds 1 --seconds 3"
-        ),
+        "sims.calling": Script("failed calls, beside HAProxy", 10 * MINUTE, 60, "--rounds 1 --seconds 3"),
         "sims.bulk": Script(
             "thousands of joins and members",
             5 * MINUTE,
@@ -93,11 +91,7 @@ SCRIPTS = {
             "--nodes 32 --seconds 2",
         ),
         "sims.capacity": Script("memory of full tables", 20),
-        "sims.startup": Script("CPU time of a start and join", 30),
         "sims.cost": Script("CPU time per datagram", 2 * MINUTE, 15, "--nodes 16 --runs 3"),
-        "sims.sealing": Script("the cost of encryption", 3 * MINUTE, 20, "--nodes 8 --seconds 3 --runs 1"),
-        "sims.speed": Script("the simulator's speed", 2 * MINUTE, 10, "--large 200"),
-        "sims.run.speedup": Script("`sims run` against `sims.replay`", 5),
     },
 }
 BY_NAME = {name: script for section in SCRIPTS.values() for name, script in section.items()}

@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 import shutil
-from itertools import islice
-from urllib.parse import urlsplit
 
 import pytest
 from click.testing import CliRunner
 
-import gossipgroups
-from sims.calling import cost, faults, responder, sealing
+from sims.calling import faults
 from sims.calling.__main__ import main
 from sims.calling.fleet import Request
 from sims.calling.traffic import HAPROXY, TRANSPORT
@@ -24,32 +21,6 @@ def rows_of(*arguments: str) -> list[list[str]]:
     return [[cell.strip() for cell in line.strip("|").split("|")] for lines in tables for line in lines[2:]]
 
 
-def test_cost_has_every_case_and_needs_no_haproxy(tmp_path) -> None:
-    options = ["--members", "3", "--batches", "2", "--batch-size", "10", "--haproxy", str(tmp_path / "none")]
-    rows = rows_of(*options)
-    assert [row[:-3] for row in rows] == [
-        *([host, "3", kind.value] for host in cost.HOSTS for kind in cost.Requests),
-        *([host, case] for host in sealing.HOSTS for case in sealing.CASES),
-    ]
-    assert all(float(row[-1].split()[0]) > 0 for row in rows)
-
-
-def test_ratio_is_that_of_neighbouring_batches() -> None:
-    drifting = cost.Cost(plain=[0.001, 0.002, 0.004], transport=[0.0015, 0.008, 0.006])
-    assert drifting.cells() == (2000, 6000, "1.50 (1.50 to 2.75)")
-
-
-def test_plain_requests_go_to_the_owners_of_their_keys() -> None:
-    ports = range(9000, 9005)
-    members = [responder.member_of(port) for port in ports]
-    pairs = list(islice(cost.request_pairs(cost.Case(5, cost.Requests.NEW_KEYS), ports), 100))
-    for (url, headers), (_, headers_for_transport) in pairs:
-        port = urlsplit(url).port
-        assert headers == headers_for_transport
-        assert responder.member_of(port) == gossipgroups.owner(members, headers[cost.KEY_HEADER])
-    assert len({url for (url, _), _ in pairs}) == len(ports)
-
-
 def test_table_separates_failed_and_slow_requests_by_route() -> None:
     requests = [
         Request(HAPROXY, 0, 0.2, "a"),
@@ -61,8 +32,8 @@ def test_table_separates_failed_and_slow_requests_by_route() -> None:
     assert [row[1:] for row in rows] == [(HAPROXY, 3, 2, 0, 2.5), (TRANSPORT, 1, 0, 1, None)]
 
 
-def test_faults_alone_fail_without_haproxy(tmp_path) -> None:
-    result = CliRunner().invoke(main, ["--only", "faults", "--haproxy", str(tmp_path / "none")])
+def test_command_fails_without_haproxy(tmp_path) -> None:
+    result = CliRunner().invoke(main, ["--haproxy", str(tmp_path / "none")])
     assert result.exit_code == 1
     assert "install Debian's haproxy" in result.stderr
 
@@ -70,7 +41,7 @@ def test_faults_alone_fail_without_haproxy(tmp_path) -> None:
 def test_both_routes_meet_each_fault_and_recover() -> None:
     if obstacle := unavailable_reason() if shutil.which("haproxy") else "needs haproxy":
         pytest.skip(obstacle)
-    rows = rows_of("--only", "faults", "--rounds", "1", "--seconds", "3")
+    rows = rows_of("--rounds", "1", "--seconds", "3")
     counts = {
         (label, route): (int(sent.replace(",", "")), int(failed)) for label, route, sent, failed, *_ in rows
     }

@@ -25,7 +25,6 @@ from gossipgroups.testing.latency import Uniform
 from sims import replay as replay_command
 from sims.__main__ import main
 from sims.processes.namespaces import unavailable_reason
-from sims.run import speedup
 from sims.run.command import run
 from sims.run.real import unsupported
 from sims.run.simulate import schedule_of, simulate
@@ -518,8 +517,6 @@ def test_every_script_is_listed() -> None:
     }
     subprocesses = {
         "sims.calling.member",
-        "sims.calling.responder",
-        "sims.calling.sealing",
         "sims.calling.traffic",
         "sims.interfaces.section",
         "sims.interfaces.services",
@@ -559,12 +556,6 @@ def test_replay_reads_a_byte_order_mark_and_prints_its_timing(tmp_path: Path, en
 def test_schedule_error_suggests_the_closest_field() -> None:
     with pytest.raises(BadDocument, match="did you mean 'nodes'"):
         load('{"seed": 1, "nodse": 2, "up": 2}')
-
-
-@pytest.mark.harness
-def test_speedup_measures_both_commands() -> None:
-    result = CliRunner().invoke(speedup.main, ["--nodes", "3", "--kill", "1"])
-    assert re.search(r"CPU time: run [\d.]+ s, replay [\d.]+ s, ratio [\d.]+", result.stdout)
 
 
 @pytest.mark.parametrize("flags", ["--cut 1:1s --cut 2:1s", "--set fanout=2", "--latency 9ms", "--nodes 65"])

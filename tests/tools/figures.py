@@ -25,6 +25,8 @@ DOCS = Path("docs")
 INDEX = DOCS / "results.md"
 OTHER_LIBRARIES = DOCS / "results" / "other-libraries.md"
 OUTPUT = Path("build/figures")
+FEATURES = ("start", "encryption", "calls", "server", "simulation")
+"""The sections of `sims.interfaces` that the manual shows besides its summary."""
 
 _TABLE = r"(?P<table>(?P<header>^\|.*\n)(?:^\|.*\n)+)"
 MARKED_TABLE = re.compile(rf"(?P<marker>^<!-- output of (?P<name>[\w-]+) -->\n+){_TABLE}", re.MULTILINE)
@@ -57,6 +59,8 @@ def _measure_peers(name: str) -> str:
 
 MEASUREMENTS = {
     "calling": lambda: _run("sims.calling", "--markdown", is_captured=True),
+    "features": lambda: _run("sims.interfaces", *FEATURES, "--markdown", is_captured=True),
+    "interfaces": lambda: _run("sims.interfaces", "summary", "--markdown", is_captured=True),
     "peers": lambda: _measure_peers("peers"),
     "peers-80ms": lambda: _measure_peers("peers-80ms"),
     "repairs": lambda: _run("sims.repair", "--markdown", is_captured=True),

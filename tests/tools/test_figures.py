@@ -6,8 +6,10 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from sims.calling import cost, faults, sealing
+from sims.calling import faults
 from sims.experiments import NAMES, load
+from sims.interfaces import rows
+from sims.interfaces.subjects import SECTIONS
 from sims.report.document import names_in, page_of
 from tests.tools import figures
 from tests.tools.conftest import ROOT
@@ -29,14 +31,20 @@ def test_output_without_the_table_is_an_error():
 
 
 def test_each_marker_has_a_table_and_a_measurement():
-    tables = [cost.table({}, 1, 1), sealing.table([], 1, 1), faults.table({}, "2.6", 1, 1)]
+    row = rows.Row("what", rows.CPU, [1], "baseline", [1])
+    tables = {
+        "calling": [faults.table({}, "2.6", 1, 1)],
+        "features": [rows.table(SECTIONS[name], [row]) for name in figures.FEATURES],
+        "interfaces": [rows.table(SECTIONS["summary"], [row])],
+    }
     names = []
     for path in (ROOT / "docs").rglob("*.md"):
         page = path.read_text("utf-8")
         marked = [match["name"] for match in MARKED_TABLE.finditer(page)]
         assert len(marked) == page.count("<!-- output of "), f"{path.name}: a marker has no table after it"
         names += marked
-        filled(page, "calling", "\n".join(table.markdown() for table in tables))
+        for name, printed in tables.items():
+            filled(page, name, "\n".join(table.markdown() for table in printed))
     assert set(names) == MEASUREMENTS.keys()
 
 
