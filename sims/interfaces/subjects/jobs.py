@@ -10,9 +10,9 @@ import asyncio
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from importlib import import_module
-from itertools import product
+from itertools import cycle, product
 
-from gossipgroups import get_coordinator, runners
+from gossipgroups import KeySet, get_coordinator, runners
 from sims.interfaces.hosts import url_of
 from sims.interfaces.peer import Peer
 from sims.interfaces.rows import CPU, Row
@@ -65,6 +65,16 @@ def _compare_runners(seed: str, count: int, rounds: int) -> Row:
         return compare(batches, rounds).row(f"one lookup in `runners`, {count:,} shards", *batches)
 
 
+def _compare_replacements(count: int, rounds: int) -> Row:
+    names = [f"tenant-{number}" for number in range(count)]
+    keys, lists = KeySet(names), cycle([names[1:], names])
+    batches = {
+        "replace": looped(lambda: keys.replace(next(lists))),
+        "encoding the keys (floor)": looped(lambda: {name.encode() for name in names}),
+    }
+    return compare(batches, rounds).row(f"`KeySet.replace` that changes one of {count:,} keys", *batches)
+
+
 def _measure_job(kind: str, count: int, rounds: int) -> Iterator[Row]:
     with ExitStack() as stack:
         seed, peers = start_cluster(stack, len(MEMBERS))
@@ -92,3 +102,4 @@ def measure(extent: Extent) -> Iterator[Row]:
     shards, keys = extent.choose((64, 1000), (256, 10_000), (1024, 30_000))
     yield from _measure_job("shards", shards, extent.rounds)
     yield from _measure_job("keys", keys, extent.rounds)
+    yield _compare_replacements(keys, extent.rounds)

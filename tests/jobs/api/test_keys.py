@@ -4,12 +4,14 @@ import sys
 from collections import Counter
 from functools import partial
 from itertools import pairwise
+from random import Random
 from uuid import UUID
 
 import pytest
 import trio
 
 import gossipgroups as gg
+from gossipgroups.jobs.api import key_set
 from gossipgroups.jobs.runtime.job_log import WARN_INTERVAL
 from tests.jobs.api.simulated_cluster import HOSTS, SLOW, warnings_in
 
@@ -36,6 +38,21 @@ def test_replacement_may_be_computed_from_the_set_itself():
     keys = gg.KeySet(range(10))
     keys.replace(key for key in keys if key % 2)
     assert sorted(keys) == [1, 3, 5, 7, 9]
+
+
+def test_replacement_hashes_only_the_keys_that_are_new(monkeypatch):
+    keys, old, random = gg.KeySet(count=4), set(), Random(1)
+    hashed = []
+    monkeypatch.setattr(
+        key_set, "shard_of", lambda key, count: hashed.append(int(key)) or gg.shard_of(key, count)
+    )
+    for _ in range(50):
+        new = set(random.sample(range(20), random.randrange(21)))
+        hashed.clear()
+        keys.replace(new)
+        assert sorted(hashed) == sorted(new - old)
+        assert sorted(keys) == sorted(new) == [key for key in range(20) if key in keys]
+        old = new
 
 
 @pytest.mark.parametrize(
