@@ -131,9 +131,10 @@ async def test_shard_that_raises_hands_over_all_shards(host):
     for member in (a, b):
         await member.join_group("g", create=True)
     with pytest.raises(KeyError) as caught:
-        await host.run_shards(a, "g", 3, consume_or_fail, retry=False)
+        await host.run_shards(a, "g", 3, consume_or_fail, key="k", retry=False)
     assert (shards.owners(), await host.failures(1)) == ("", [caught.value])
-    host.spawn(host.run_shards, b, "g", 3, partial(shards.consume, b))
+    # Without a key, b's other function would be refused until b has heard that a's call has ended.
+    host.spawn(partial(host.run_shards, b, "g", 3, partial(shards.consume, b), key="k"))
     await host.until(lambda: shards.owners() == "bbb")
 
 
