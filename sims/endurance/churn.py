@@ -17,6 +17,8 @@ from sims.endurance.cluster import GROUP, HEARTBEAT_PERIODS, KEYS, Cluster
 
 FIRST_ADDRESS = IPv4Address("198.18.0.1")
 ENDINGS = ("stop", "crash", "lose the machine")
+JOIN_PERIODS = 4
+"""A worker's `join_timeout` in probe periods, so that it slows down with the retries of the join."""
 STALL_EVERY = 4
 """One in this many cycles freezes an application, for long enough that it is declared dead."""
 
@@ -54,7 +56,12 @@ async def churn(cluster: Cluster) -> None:
 
 async def _work(cluster: Cluster, member_id: str, group: str) -> None:
     async with open_coordinator(
-        member_id, bind="0.0.0.0:7946", seeds=cluster.victim.seeds, config=cluster.config, keys=KEYS
+        member_id,
+        bind="0.0.0.0:7946",
+        seeds=cluster.victim.seeds,
+        config=cluster.config,
+        keys=KEYS,
+        join_timeout=JOIN_PERIODS * cluster.config.probe_period,
     ) as coordinator:
         for name in (GROUP, group):
             await coordinator.join_group(name, create=True)

@@ -34,7 +34,7 @@ SCRIPTS = {
         "sims.jobs": Script("search for bugs in jobs", 60),
         "sims.scorecard": Script("compare with earlier releases", 3 * MINUTE, 20, "--max-nodes 6"),
         "sims.repair": Script("time and bytes of large repairs", 60),
-        "sims.endurance": Script("days under one fault, or churn", 10 * MINUTE, 20, "--hours 2"),
+        "sims.endurance": Script("days under one fault, or churn", 13 * MINUTE, 25, "--hours 2"),
         "sims.overlaps": Script("jobs that run twice or are idle", 3 * MINUTE, 15, "--workers 3 --runs 1"),
         "sims.leases": Script("whether majority leases hold", 30),
         "sims.fuzz": Script("malformed datagrams", 10),
