@@ -21,5 +21,7 @@ QUORUM_PROTOCOL = 0x1D  # until 0.11.0
 """The first version that answers `AskAbsent`."""
 PADDING_PROTOCOL = 0x1D  # until 0.11.0
 """The first version that answers `AskPadding`."""
+WINDOW_PROTOCOL = 0x1D  # until 0.11.0
+"""The first version that serves requests in any order, and fetches large replies."""
 HAS_SILENT_TIMEOUT = 0x80
 """The flag beside the version of a node whose id carries its `Config.silent_timeout` (`grace.py`)."""

@@ -23,7 +23,7 @@ from gossipgroups.protocol.groups.rules import Command
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.keys import KeyRing
 from gossipgroups.protocol.messaging.answerer import Incoming
-from gossipgroups.protocol.messaging.asker import GroupAsk
+from gossipgroups.protocol.messaging.call import GroupAsk
 from gossipgroups.protocol.node import MAX_LAG, Node
 from gossipgroups.protocol.swim.parts import Part
 from gossipgroups.protocol.wire.seal import make_seal

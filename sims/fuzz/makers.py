@@ -31,8 +31,8 @@ from gossipgroups.protocol.wire.messages import (
     COOKIE_BYTES,
     MAX_MESSAGE,
     NO_COOKIE,
+    READY,
     SLOTS,
-    WORKING,
     Absent,
     Absentee,
     Accusation,
@@ -287,7 +287,7 @@ def _ask(rng: Rng) -> Ask:
 def _answer(rng: Rng) -> Answer:
     # A node's first request has number 1 and slot 0.
     number, slot = (1, 0) if rng.random() < 0.6 else (_number(rng, MAX_COUNTER), _slot(rng))
-    return Answer(number, slot, rng.randint(0, WORKING), _message(rng))
+    return Answer(number, slot, rng.randint(0, READY), _message(rng))
 
 
 _SECTIONS: tuple[Callable[[Rng], Section], ...] = (

@@ -20,7 +20,7 @@ from dataclasses import dataclass, field
 
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.messaging.answerer import Incoming
-from gossipgroups.protocol.messaging.asker import GroupAsk
+from gossipgroups.protocol.messaging.call import GroupAsk
 from sims.engine import Process
 from sims.invariants.broken import Broken
 from sims.invariants.holdings import view_of

@@ -209,8 +209,8 @@ _BUGS = [
         requests.at_most_once,
         "a retransmission counts as a new request",
         _ANSWERER,
-        "ask.number <= self._highest",
-        "ask.number < self._highest",
+        "ask.number <= (0 if",
+        "ask.number < (0 if",
         _under("loss"),
     ),
     Bug(

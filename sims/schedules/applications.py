@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from itertools import count
 
 from gossipgroups.protocol.messaging.answerer import Incoming
-from gossipgroups.protocol.messaging.asker import GroupAsk
+from gossipgroups.protocol.messaging.call import GroupAsk
 from gossipgroups.protocol.wire.messages import ANSWERED, BUSY, ERROR, NO_HANDLER, OUTCOMES
 from sims.engine import Process, Simulation, Watcher
 from sims.invariants import Checks

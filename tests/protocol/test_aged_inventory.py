@@ -42,7 +42,7 @@ CROSSED_BY = {
         "test_cached_replies_and_departed_askers": (
             "answerer.MAX_CACHED_REPLIES answerer.MAX_DEPARTED_SENDERS"
         ),
-        "test_unsent_requests": "asker.MAX_UNSENT",
+        "test_unsent_requests": "link.MAX_UNSENT link.MAX_BURST",
         "test_relayed_pings": "relays.MAX_RELAYS relays.MAX_RELAYS_PER_ORIGIN",
         "test_connections_to_suspects": "connections.MAX_SUSPECTS",
         "test_checks_of_busy_nodes": "connections.MAX_CHECKS",
@@ -158,6 +158,7 @@ EXEMPT = {
         schedule.MAX_EARLIER_BATCHES polls.MAX_RETRY_FACTOR seed_rounds.MAX_JOIN_BACKOFF node.MAX_LAG
         connections.MAX_BACKOFF connectivity.MAX_SILENCE_FRACTION order.MAX_RATE routing.MAX_RETRY_DELAY
         routing.MAX_REPEAT_DELAY joining.MAX_REMINDER runner.MAX_JOIN_EXTENSION lease.MAX_SILENT_SHARE
+        congestion.INITIAL_WINDOW congestion.MAX_DELAY_SHARE congestion.MAX_ROUND_TRIP
     """,
     "It bounds the steps of one start, stop, round or query": """
         catch_up.MAX_CATCH_UP_ROUNDS download.MAX_SOURCES greetings.MAX_ASKED_SEEDS seed_wait.MAX_HOPS

@@ -12,7 +12,7 @@ from gossipgroups.protocol.groups import limits, tombstones
 from gossipgroups.protocol.groups.rules import Create, Delete, Join, Leave, Update
 from gossipgroups.protocol.joining import catch_up, pings
 from gossipgroups.protocol.keys import Key, KeyRing
-from gossipgroups.protocol.messaging import answerer, asker
+from gossipgroups.protocol.messaging import answerer, link
 from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.receiving import filter as datagram_filter
 from gossipgroups.protocol.receiving import hearsay, host_limits, receiver
@@ -406,9 +406,10 @@ def test_cached_replies_and_departed_askers(monkeypatch):
     cluster.do_ordinary_work()
 
 
-def test_unsent_requests():
+def test_unsent_requests(monkeypatch):
+    monkeypatch.setattr(link, "MAX_BURST", 2 * link.MAX_UNSENT)
     cluster = Cluster()
-    calls = [cluster.ask(cluster.seed, [cluster.peers[0].host]) for _ in range(asker.MAX_UNSENT + 1)]
+    calls = [cluster.ask(cluster.seed, [cluster.peers[0].host]) for _ in range(link.MAX_BURST + 1)]
     assert calls[-1].failed == {cluster.peers[0].host: "busy"}
     cluster.wait(lambda: all(call.values for call in calls[:-1]), "the requests", within=5)
     cluster.do_ordinary_work()

@@ -7,7 +7,7 @@ from gossipgroups.config import Config
 from gossipgroups.protocol.convergence.operations import Done
 from gossipgroups.protocol.groups.rules import Join, Leave, Update
 from gossipgroups.protocol.keys import Key, KeyRing
-from gossipgroups.protocol.messaging.asker import GroupAsk
+from gossipgroups.protocol.messaging.call import GroupAsk
 from gossipgroups.protocol.remote_reader import Observer
 from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.protocol.wire.messages import ANSWERED

@@ -1,7 +1,7 @@
 """Passes each request to the application at most once, and repeats its reply for retransmissions.
 
-A request is new if its number is the highest yet from its sender. Replies are cached in a slot table, as in
-NFSv4.1 sessions (RFC 8881, section 2.10.6): a sender reuses a slot only after its previous request has ended.
+Requests are tracked in a slot table, as in NFSv4.1 sessions (RFC 8881, section 2.10.6). A sender reuses a
+slot only after its previous request has ended, so a request is new if its number is its slot's highest yet.
 """
 
 from __future__ import annotations
@@ -14,10 +14,20 @@ from math import inf
 from gossipgroups.protocol.ids import NodeId, Peer, decode_name
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.stats import Stats
-from gossipgroups.protocol.wire.messages import EXPIRED, OUTCOMES, WORKING, Answer, Ask
+from gossipgroups.protocol.versions import WINDOW_PROTOCOL
+from gossipgroups.protocol.wire.messages import (
+    EXPIRED,
+    OUTCOMES,
+    READY,
+    SLOTS,
+    SMALL_REPLY,
+    WORKING,
+    Answer,
+    Ask,
+)
 
 ACK_DELAY = 0.005
-"""Seconds after which a request without a reply is acknowledged, so that its sender can send the next."""
+"""Seconds after which a request without a reply is acknowledged, so that its sender can send others."""
 MAX_CACHED_REPLIES = 4096
 """Limit for all senders together. The oldest reply is evicted first."""
 MAX_DEPARTED_SENDERS = 4096
@@ -35,6 +45,8 @@ class Incoming:
     expires_at: float
     peer: Peer
     answer: Answer
+    is_unfetched: bool = False
+    """Whether its sender has been told to fetch the answer, and has not done so yet."""
 
 
 class Answerer:
@@ -47,7 +59,8 @@ class Answerer:
         self._state = state
         self._stats = stats
         self._transmit = transmit
-        self._highest: OrderedDict[NodeId, int] = OrderedDict()
+        self._highest: OrderedDict[NodeId, list[int]] = OrderedDict()
+        """For each sender, the highest number in each slot. It outlasts the cached replies."""
         self._cache: OrderedDict[tuple[NodeId, int], Incoming] = OrderedDict()
         self._unacknowledged: deque[tuple[float, Incoming]] = deque()
 
@@ -58,15 +71,18 @@ class Answerer:
             return
         if sender != self._state.me:
             self.last_asked_at = now
-        if ask.number <= self._highest.get(sender, 0):
+        highest = self._highest.get(sender)
+        is_fetch = not ask.group
+        if is_fetch or ask.number <= (0 if highest is None else highest[ask.slot]):
             cached = self._cache.get(key)
             if cached is not None and cached.answer.number == ask.number:
                 cached.peer = peer
-                self._transmit(peer, cached.answer)
+                cached.is_unfetched &= not is_fetch
+                self._transmit(peer, cached.answer if is_fetch else self._unasked_answer(cached))
             else:
                 self._transmit(peer, Answer(ask.number, ask.slot, EXPIRED, b""))
             return
-        self._remember(sender, ask.number)
+        self._remember(sender, ask)
         names = self._state.replica.nodes[sender].name, decode_name(ask.group), decode_name(ask.topic)
         working = Answer(ask.number, ask.slot, WORKING, b"")
         request = self._cache[key] = Incoming(*names, ask.value, now + ask.timeout / 1000, peer, working)
@@ -76,8 +92,10 @@ class Answerer:
         self.incoming.append(request)
         self._unacknowledged.append((now + ACK_DELAY, request))
 
-    def _remember(self, sender: NodeId, number: int) -> None:
-        self._highest[sender] = number
+    def _remember(self, sender: NodeId, ask: Ask) -> None:
+        if sender not in self._highest:
+            self._highest[sender] = [0] * SLOTS
+        self._highest[sender][ask.slot] = ask.number
         self._highest.move_to_end(sender)
         if len(self._highest) > len(self._state.live) + MAX_DEPARTED_SENDERS:
             del self._highest[next(node_id for node_id in self._highest if node_id not in self._state.live)]
@@ -86,7 +104,26 @@ class Answerer:
         """Send and cache the result of a request."""
         request.answer = Answer(request.answer.number, request.answer.slot, status, value)
         self._stats.answers[OUTCOMES[status]] += 1
-        self._transmit(request.peer, request.answer)
+        unasked = self._unasked_answer(request)
+        request.is_unfetched = unasked.status == READY
+        self._transmit(request.peer, unasked)
+
+    def unfetched_until(self) -> float:
+        """Return until when a live node may still want to fetch a reply."""
+        unfetched = (request for request in self._cache.values() if request.is_unfetched)
+        awaited = (request for request in unfetched if request.peer.node_id in self._state.live)
+        return max((request.expires_at for request in awaited), default=-inf)
+
+    def _unasked_answer(self, request: Incoming) -> Answer:
+        """Return the answer itself, or `READY` if its sender must fetch it. See `asker.py`."""
+        answer, sender = request.answer, request.peer.node_id
+        if len(answer.value) <= SMALL_REPLY or answer.slot == 0 or sender == self._state.me:
+            return answer
+        node = self._state.replica.nodes.get(sender)
+        can_fetch = node is not None and node.version >= WINDOW_PROTOCOL  # until 0.11.0
+        if can_fetch and self._cache.get((sender, answer.slot)) is request:
+            return Answer(answer.number, answer.slot, READY, len(answer.value).to_bytes(2))
+        return answer
 
     def step(self, now: float) -> float:
         """Acknowledge slow requests, and return the next deadline."""

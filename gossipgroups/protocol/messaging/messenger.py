@@ -8,9 +8,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from math import inf
 
+from gossipgroups.config import Config
 from gossipgroups.protocol.ids import NodeId, Peer
 from gossipgroups.protocol.messaging.answerer import Answerer, Incoming
-from gossipgroups.protocol.messaging.asker import Asker, GroupAsk
+from gossipgroups.protocol.messaging.asker import Asker
+from gossipgroups.protocol.messaging.call import GroupAsk
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.stats import Stats
 from gossipgroups.protocol.wire.codec import pack_section
@@ -25,10 +27,10 @@ class Messenger:
         state: State,
         stats: Stats,
         min_timeout: Callable[[], float],
-        max_timeout: float,
+        config: Config,
         cut_off_since: Callable[[NodeId], float | None],
     ) -> None:
-        self.asker: Asker = Asker(state, stats, self._transmit, min_timeout, max_timeout, cut_off_since)
+        self.asker: Asker = Asker(state, stats, self._transmit, min_timeout, config, cut_off_since)
         self.answerer: Answerer = Answerer(state, stats, self._transmit)
         self.deadline: float = inf
         """When `step` must be called at the latest. While it is infinite, `step` has nothing to do."""

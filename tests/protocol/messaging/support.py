@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from math import inf
 
-from gossipgroups.protocol.messaging.asker import GroupAsk
+from gossipgroups.config import Config
+from gossipgroups.protocol.messaging.call import GroupAsk
 from gossipgroups.protocol.messaging.messenger import Messenger
 from gossipgroups.protocol.registers import GroupRegister
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.stats import Stats
 from gossipgroups.protocol.status import Status
+from gossipgroups.protocol.versions import PROTOCOL
 from gossipgroups.protocol.wire.codec import pack_payload, unpack_payload
 from gossipgroups.protocol.wire.messages import ANSWERED, Answer, Ask
 from tests.support.nodes import a_node, a_peer, a_record, an_id, number_of
 
-MIN_TIMEOUT, MAX_TIMEOUT = 0.1, 1.0
+CONFIG = Config()
+MIN_TIMEOUT, MAX_TIMEOUT = CONFIG.probe_timeout_min, CONFIG.probe_period
 
 
 def an_ask(number, slot=0):
@@ -24,15 +28,15 @@ def an_ask(number, slot=0):
 class Rig:
     """The messenger of node 0. Nodes 1 to `peers` each have one member in group "g", named "m1" and so on."""
 
-    def __init__(self, peers=1):
+    def __init__(self, peers=1, version=PROTOCOL):
         self.now = 0.0
+        self.version = version
+        """The protocol version of the peers."""
         self.state = State(an_id(0), forget_after=3600.0)
         self.stats = Stats()
         self.cut_off = set()
         """The numbers of the nodes whose registers list no usable key."""
-        self.messenger = Messenger(
-            self.state, self.stats, lambda: MIN_TIMEOUT, MAX_TIMEOUT, self._cut_off_since
-        )
+        self.messenger = Messenger(self.state, self.stats, lambda: MIN_TIMEOUT, CONFIG, self._cut_off_since)
         self.state.merge(a_node(0), 0.0)
         self.state.merge(GroupRegister("g", 1), 0.0)
         for number in range(1, peers + 1):
@@ -42,7 +46,7 @@ class Rig:
         return -inf if number_of(node_id) in self.cut_off else None
 
     def join(self, number):
-        self.state.merge(a_node(number), self.now)
+        self.state.merge(replace(a_node(number), protocols=self.version), self.now)
         self.state.merge(a_record("g", f"m{number}", number), self.now)
 
     def declare_dead(self, number):
@@ -52,8 +56,8 @@ class Rig:
         self.state.forget(self.state.replica.records["g"][f"m{number}"])
         self.state.forget(self.state.replica.nodes[an_id(number)])
 
-    def ask(self, to=None, timeout=5.0):
-        call = GroupAsk("g", "topic", b"value", self.now + timeout)
+    def ask(self, to=None, timeout=5.0, value=b"value"):
+        call = GroupAsk("g", "topic", value, self.now + timeout)
         self.messenger.ask(call, to, self.now)
         return call
 

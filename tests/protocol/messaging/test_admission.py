@@ -8,7 +8,7 @@ import pytest
 
 from gossipgroups.config import Config
 from gossipgroups.protocol.groups.rules import Join
-from gossipgroups.protocol.messaging.asker import GroupAsk
+from gossipgroups.protocol.messaging.call import GroupAsk
 from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.wire.messages import ANSWERED, MAX_MESSAGE, Answer, Ask, Cookie, Proof

@@ -6,9 +6,22 @@ import random
 from collections.abc import Sized
 from math import inf
 
+import pytest
+
 from gossipgroups.protocol.messaging import answerer
 from gossipgroups.protocol.messaging.answerer import ACK_DELAY, MAX_CACHED_REPLIES
-from gossipgroups.protocol.wire.messages import ANSWERED, EXPIRED, SLOTS, WORKING, Answer
+from gossipgroups.protocol.versions import OLDEST_PROTOCOL, PROTOCOL
+from gossipgroups.protocol.wire.messages import (
+    ANSWERED,
+    EXPIRED,
+    MAX_MESSAGE,
+    READY,
+    SLOTS,
+    SMALL_REPLY,
+    WORKING,
+    Answer,
+    Ask,
+)
 from tests.protocol.messaging.support import Rig, an_ask
 from tests.support.nodes import a_node, a_peer, a_record
 
@@ -42,6 +55,50 @@ def test_slow_request_is_acknowledged_once():
     rig.now = rig.messenger.deadline
     assert (rig.now, rig.step()) == (ACK_DELAY, [(1, Answer(1, 0, WORKING, b""))])
     assert rig.messenger.deadline == inf
+
+
+def test_requests_are_served_in_any_order():
+    rig = Rig()
+    serve(rig, 1, an_ask(2, slot=1))
+    serve(rig, 1, an_ask(1, slot=0))
+
+
+@pytest.mark.parametrize(
+    ("slot", "size", "version", "is_withheld"),
+    [
+        (1, SMALL_REPLY + 1, PROTOCOL, True),
+        (1, SMALL_REPLY, PROTOCOL, False),
+        (0, MAX_MESSAGE, PROTOCOL, False),
+        (1, MAX_MESSAGE, OLDEST_PROTOCOL, False),
+    ],
+    ids=["large", "small", "first slot", "asker that cannot fetch"],
+)
+def test_large_reply_beyond_the_first_slot_waits_to_be_fetched(slot, size, version, is_withheld):
+    rig = Rig(version=version)
+    rig.receive(1, an_ask(1, slot))
+    (request,) = rig.messenger.take_incoming()
+    rig.messenger.reply(request, ANSWERED, bytes(size))
+    reply = Answer(1, slot, ANSWERED, bytes(size))
+    unasked = Answer(1, slot, READY, size.to_bytes(2)) if is_withheld else reply
+    assert rig.step() == [(1, unasked)]
+    assert rig.receive(1, an_ask(1, slot)) == [unasked]
+    assert rig.receive(1, Ask.fetch(1, slot)) == [reply]
+
+
+def test_fetch_of_an_unknown_request_calls_no_handler():
+    rig = Rig()
+    assert rig.receive(1, Ask.fetch(1, 0)) == [Answer(1, 0, EXPIRED, b"")]
+    assert rig.messenger.take_incoming() == []
+
+
+def test_reply_that_cannot_be_fetched_any_more_is_sent_whole(monkeypatch):
+    monkeypatch.setattr(answerer, "MAX_CACHED_REPLIES", 1)
+    rig = Rig()
+    rig.receive(1, an_ask(1, slot=1))
+    rig.receive(1, an_ask(2, slot=2))
+    evicted, _ = rig.messenger.take_incoming()
+    rig.messenger.reply(evicted, ANSWERED, bytes(MAX_MESSAGE))
+    assert rig.step() == [(1, Answer(1, 1, ANSWERED, bytes(MAX_MESSAGE)))]
 
 
 def test_own_member_is_asked_without_the_network():
@@ -141,4 +198,6 @@ def test_tables_stay_bounded_under_churn_and_drain_when_idle(monkeypatch):
     assert max(peaks) < 32 + 16 + 10 * peers
     rig.run()
     assert finished + len(rig.messenger.take_finished()) == rounds
-    assert table_sizes(rig.messenger) == {"_cache": 32, "_highest": 16 + len(rig.state.live)}
+    sizes = table_sizes(rig.messenger)
+    assert sizes.pop("_paths") <= peers
+    assert sizes == {"_cache": 32, "_highest": 16 + len(rig.state.live)}

@@ -4,7 +4,8 @@ from itertools import count
 
 import pytest
 
-from gossipgroups.protocol.messaging.asker import KEY_GRACE, KEY_PROBES, NO_COMMON_KEY, PROBE, GroupAsk
+from gossipgroups.protocol.messaging.asker import KEY_GRACE, KEY_PROBES, NO_COMMON_KEY, PROBE
+from gossipgroups.protocol.messaging.call import GroupAsk
 from gossipgroups.protocol.wire.messages import ANSWERED, EXPIRED, WORKING, Answer
 from gossipgroups.runtime.key_file_watch import KEY_FILE_SECONDS
 from tests.protocol.messaging.support import MAX_TIMEOUT, MIN_TIMEOUT, Rig
@@ -55,9 +56,11 @@ def test_member_with_an_outdated_register_is_served(lost_probes):
 
 def test_answer_to_a_probe_is_trusted_only_until_the_member_is_silent():
     rig = a_cut_off_rig()
-    first, second = rig.ask(timeout=MIN_TIMEOUT / 2), rig.ask()
+    first = rig.ask(timeout=MIN_TIMEOUT / 2)
     rig.step()
     rig.receive(1, PROBE_ANSWER)
+    rig.run(1.5 * MIN_TIMEOUT, answering=nobody)
+    second = rig.ask()
     rig.run(PROMPTLY, answering=nobody)
     assert (first.sent, first.failed) == ({"m1"}, {"m1": "timeout"})
     assert (second.sent, failure_of(second)) == (set(), ("unsupported", NO_COMMON_KEY))
@@ -83,8 +86,9 @@ def test_request_is_sent_if_the_key_returns_during_the_probes():
 
 def test_lost_key_refuses_only_the_requests_that_were_not_sent():
     rig = Rig()
-    sent, queued = rig.ask(), rig.ask()
+    sent = rig.ask()
     rig.step()
+    queued = rig.ask()
     rig.cut_off.add(1)
     rig.run(PROMPTLY, answering=nobody)
     assert (sent.is_finished, failure_of(queued)) == (False, ("unsupported", NO_COMMON_KEY))

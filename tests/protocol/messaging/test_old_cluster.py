@@ -4,7 +4,7 @@ import pytest
 
 from gossipgroups.config import Config
 from gossipgroups.protocol.keys import Key, KeyRing
-from gossipgroups.protocol.messaging.asker import GroupAsk
+from gossipgroups.protocol.messaging.call import GroupAsk
 from gossipgroups.protocol.wire.messages import ANSWERED
 from sims.engine import Simulation, Watcher, address_of
 from sims.measures.cluster import join_all, make_whole, start_nodes
