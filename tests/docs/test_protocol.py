@@ -278,7 +278,7 @@ def _all_samples() -> dict[str, tuple[list[Any], list[Any]]]:
         "u48": ([0, 2**48 - 1], [-1, 2**48, 1.0]),
         "u64": ([0, 2**64 - 1], [-1, None]),
         "slot": ([0, 63], [-1, 64]),
-        "status": ([0, 6], [-1, 7]),
+        "status": ([0, 7], [-1, 8]),
         "name": ([b"", bytes(255)], [bytes(256), 0]),
         "value": ([b"", bytes(1024)], [bytes(1025), 0]),
         "filler": ([b"", bytes(limits["filler"][0])], [bytes(limits["filler"][0] + 1), 0]),
