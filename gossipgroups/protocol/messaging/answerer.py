@@ -16,6 +16,8 @@ from gossipgroups.protocol.state import State
 from gossipgroups.protocol.stats import Stats
 from gossipgroups.protocol.versions import WINDOW_PROTOCOL
 from gossipgroups.protocol.wire.messages import (
+    ANSWERED,
+    ERROR,
     EXPIRED,
     OUTCOMES,
     READY,
@@ -118,6 +120,8 @@ class Answerer:
         """Return the answer itself, or `READY` if its sender must fetch it. See `asker.py`."""
         answer, sender = request.answer, request.peer.node_id
         if len(answer.value) <= SMALL_REPLY or answer.slot == 0 or sender == self._state.me:
+            return answer
+        if answer.status not in (ANSWERED, ERROR):  # a refusal is short, and lets its sender try another node
             return answer
         node = self._state.replica.nodes.get(sender)
         can_fetch = node is not None and node.version >= WINDOW_PROTOCOL  # until 0.11.0

@@ -13,6 +13,7 @@ from gossipgroups.protocol.messaging.answerer import ACK_DELAY, MAX_CACHED_REPLI
 from gossipgroups.protocol.versions import OLDEST_PROTOCOL, PROTOCOL
 from gossipgroups.protocol.wire.messages import (
     ANSWERED,
+    BUSY,
     EXPIRED,
     MAX_MESSAGE,
     READY,
@@ -83,6 +84,14 @@ def test_large_reply_beyond_the_first_slot_waits_to_be_fetched(slot, size, versi
     assert rig.step() == [(1, unasked)]
     assert rig.receive(1, an_ask(1, slot)) == [unasked]
     assert rig.receive(1, Ask.fetch(1, slot)) == [reply]
+
+
+def test_refusal_is_never_withheld():
+    rig = Rig()
+    rig.receive(1, an_ask(1, slot=1))
+    (request,) = rig.messenger.take_incoming()
+    rig.messenger.reply(request, BUSY, bytes(2 * SMALL_REPLY))
+    assert rig.step() == [(1, Answer(1, 1, BUSY, bytes(2 * SMALL_REPLY)))]
 
 
 def test_fetch_of_an_unknown_request_calls_no_handler():
