@@ -20,10 +20,10 @@ import trio
 import trio.testing
 
 from gossipgroups import BlockingCoordinator, Coordinator, get_coordinator, open_coordinator
+from gossipgroups.formatting.tables import Table
 from gossipgroups.protocol.groups.rules import Join
 from gossipgroups.protocol.registers import encode_capabilities
 from gossipgroups.runtime.calls import Operation
-from gossipgroups.simulator.tables import Table
 from gossipgroups.testing import SimulatedNetwork
 from sims import bulk_hosted, bulk_nodes
 from sims.processes.progress import Lines

@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 import trio
 
-from gossipgroups.simulator.tables import Table
+from gossipgroups.formatting.tables import Table
 from sims.measures.quantile import quantile
 from sims.processes.cluster import WORKER_TIMEOUT, Cluster, open_cluster
 from sims.processes.progress import Progress

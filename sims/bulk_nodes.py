@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 import trio
 
-from gossipgroups.simulator.tables import Table
+from gossipgroups.formatting.tables import Table
 from sims.processes.cluster import WORKER_TIMEOUT, Cluster, WorkerFailed, open_cluster
 from sims.processes.progress import Progress
 

@@ -19,8 +19,8 @@ from pathlib import Path
 
 import click
 
+from gossipgroups.formatting.tables import Table
 from gossipgroups.formatting.text import counted
-from gossipgroups.simulator.tables import Table
 from gossipgroups.testing.sweep import Where, options, sweep
 from sims.processes.progress import open_progress
 from sims.schedules import LARGE_SHARE, Schedule, World, draw, draw_fleet, dump, shrink

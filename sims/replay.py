@@ -15,10 +15,10 @@ from pathlib import Path
 
 import click
 
+from gossipgroups.cli.simulate.reading import read_text
 from gossipgroups.config import Config
 from gossipgroups.errors import InvalidValue
-from gossipgroups.parsing import format_field
-from gossipgroups.simulator.reading import read_text
+from gossipgroups.settings.parsing import format_field
 from sims.engine import Trace
 from sims.schedules import LARGE_SHARE, BadDocument, Schedule, draw, draw_fleet, load
 from sims.schedules.schedule import begin, finish

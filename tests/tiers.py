@@ -42,7 +42,7 @@ CI_LISTS = {
     # The quick tests in these paths must cover the sans-I/O modules.
     "traced": (
         *_RULES,
-        "tests/test_parsing.py",
+        "tests/settings/test_parsing.py",
         "tests/testing/test_medium.py",
         "tests/testing/streams",
         *(f"tests/api/test_{name}.py" for name in ("callables", "config", "errors", "ownership")),

@@ -10,8 +10,8 @@ from functools import partial
 from typing import Any
 
 from gossipgroups.errors import InvalidValue
-from gossipgroups.reactor.futures import Future
-from gossipgroups.reactor.loop import call_soon
+from gossipgroups.process.futures import Future
+from gossipgroups.process.loop import call_soon
 
 
 def _running_loop() -> asyncio.AbstractEventLoop:

@@ -11,7 +11,7 @@ from typing import Any, TypeGuard
 
 from gossipgroups.errors import InvalidValue, shortened
 from gossipgroups.introspection import inspect_callable
-from gossipgroups.logs import logger
+from gossipgroups.process.logs import logger
 
 
 def check_signature(function: Callable[..., object], what: str, *arguments: str) -> None:

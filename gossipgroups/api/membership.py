@@ -9,9 +9,9 @@ from functools import partial
 from typing import Any, Self
 
 from gossipgroups.errors import CoordinatorClosed, GossipError, InvalidValue
+from gossipgroups.process.futures import Future
 from gossipgroups.protocol.groups.memberships import EndReason
 from gossipgroups.protocol.groups.rules import Join, Leave
-from gossipgroups.reactor.futures import Future
 from gossipgroups.runtime.ask.inbound import Registration, Topic
 from gossipgroups.runtime.calls import Operation
 from gossipgroups.runtime.handle import NodeHandle

@@ -12,7 +12,7 @@ from functools import partial
 
 import trio
 
-from gossipgroups.reactor.futures import Future, wait_for
+from gossipgroups.process.futures import Future, wait_for
 from gossipgroups.runtime.calls import Exiting
 from gossipgroups.runtime.handle import NodeHandle
 from gossipgroups.runtime.runner import NodeRunner

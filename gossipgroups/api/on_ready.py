@@ -11,7 +11,7 @@ from gossipgroups.api.callables import needs_event_loop
 from gossipgroups.api.exit import draining
 from gossipgroups.errors import CoordinatorClosed, InvalidValue
 from gossipgroups.introspection import name_of
-from gossipgroups.logs import logger, report_error
+from gossipgroups.process.logs import logger, report_error
 from gossipgroups.runtime.handle import NodeHandle
 
 

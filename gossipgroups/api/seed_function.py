@@ -18,11 +18,11 @@ import trio
 from gossipgroups.api.callables import require_sync
 from gossipgroups.discovery.seeds import FindSeeds, check_seeds
 from gossipgroups.discovery.threads import MAX_HUNG_CALLS_PER_KEY, TooManyHungCalls, run_in_thread
-from gossipgroups.discovery.url import SeedList
 from gossipgroups.errors import InvalidValue
-from gossipgroups.green_threads import call_in_application
-from gossipgroups.reactor.futures import Future, wait_for
-from gossipgroups.reactor.loop import call_in
+from gossipgroups.process.futures import Future, wait_for
+from gossipgroups.process.green_threads import call_in_application
+from gossipgroups.process.loop import call_in
+from gossipgroups.settings.url import SeedList
 
 Find = Callable[[], Awaitable[SeedList] | SeedList]
 """A user-supplied seed function, sync or async."""

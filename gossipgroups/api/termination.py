@@ -19,9 +19,9 @@ from types import FrameType
 from typing import NoReturn
 
 from gossipgroups.api.exit import stop_before_kill
-from gossipgroups.green_threads import NativeLocal, NativeThread, runs_signal_handlers
-from gossipgroups.logs import logger
-from gossipgroups.reactor.futures import Future
+from gossipgroups.process.futures import Future
+from gossipgroups.process.green_threads import NativeLocal, NativeThread, runs_signal_handlers
+from gossipgroups.process.logs import logger
 from gossipgroups.transport.network import KERNEL, current_network
 
 BLOCK_TIMEOUT = 1.0

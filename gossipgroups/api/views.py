@@ -11,11 +11,11 @@ from typing import Any, Self
 
 from gossipgroups.errors import CoordinatorClosed, InvalidValue, shortened
 from gossipgroups.ownership import OwnedKey, Owners
+from gossipgroups.process.futures import Future
 from gossipgroups.protocol.convergence.view_reports import ViewReport
 from gossipgroups.protocol.groups.view import capabilities_of
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.registers import MembershipRegister
-from gossipgroups.reactor.futures import Future
 from gossipgroups.runtime.handle import NodeHandle
 from gossipgroups.runtime.view_feed import FollowGroup, Version
 

@@ -6,7 +6,7 @@ import re
 from inspect import iscoroutinefunction
 
 from gossipgroups.api.base import is_coordinator
-from gossipgroups.calling.choice import Where
+from gossipgroups.calling.rules.choice import Where
 from gossipgroups.errors import InvalidValue, shortened
 from gossipgroups.ownership import OwnedKey, encode_key
 from gossipgroups.protocol.ids import check_name

@@ -1,5 +1,5 @@
 """The logger that callers and servers share."""
 
-from gossipgroups.logs import FieldLogger
+from gossipgroups.process.logs import FieldLogger
 
 logger = FieldLogger("gossipgroups.calling")

@@ -48,11 +48,11 @@ from gossipgroups.cli.query.show import show_groups, show_jobs, show_members, sh
 from gossipgroups.cli.query.watch import watch_nodes
 from gossipgroups.cli.running import INTERRUPTED, reported_errors, run_async, usage_errors
 from gossipgroups.cli.simulate_command import simulate
-from gossipgroups.discovery.environment import default_member_id
-from gossipgroups.discovery.key_source import LITERAL_KEY_ERROR
 from gossipgroups.errors import without_password
-from gossipgroups.parsing import parse_duration, parse_timeout
 from gossipgroups.protocol.keys import looks_like_key
+from gossipgroups.settings.environment import default_member_id
+from gossipgroups.settings.key_source import LITERAL_KEY_ERROR
+from gossipgroups.settings.parsing import parse_duration, parse_timeout
 
 _CONTEXT_SETTINGS = {"help_option_names": ["-h", "--help"], "max_content_width": 100}
 

@@ -21,11 +21,11 @@ from gossipgroups.cli.query.votes import QUERY_TIMEOUT, peers_of, run_survey, th
 from gossipgroups.errors import GossipError, name_list
 from gossipgroups.formatting.text import counted, printable
 from gossipgroups.formatting.waits import describe_nodes
-from gossipgroups.parsing import quoted
 from gossipgroups.protocol.ids import Peer
 from gossipgroups.protocol.quorum.absent import AbsentNode
 from gossipgroups.protocol.registers import NodeRegister
 from gossipgroups.protocol.status import Status
+from gossipgroups.settings.parsing import quoted
 
 type Named = AbsentNode | NodeRegister
 

@@ -26,9 +26,9 @@ from gossipgroups.cli.options import Connection, as_json_option, ask_option, rea
 from gossipgroups.cli.query.show import print_rows
 from gossipgroups.cli.query.sources import choose_source
 from gossipgroups.cli.running import reported_errors
-from gossipgroups.discovery.key_source import KeyFile
 from gossipgroups.errors import name_list
 from gossipgroups.protocol.keys import PLAIN, Key, KeyRing
+from gossipgroups.settings.key_source import KeyFile
 
 _Node = Mapping[str, Any]
 """A row of `gossipgroups nodes --json`."""

@@ -12,7 +12,7 @@ class _Deferred(click.Command):
         self, info_name: str | None, args: list[str], parent: click.Context | None = None, **extra: Any
     ) -> click.Context:
         """Hand over to the real command, which click then invokes through the context."""
-        from gossipgroups.simulator.command import simulate  # noqa: PLC0415
+        from gossipgroups.cli.simulate.command import simulate  # noqa: PLC0415
 
         return simulate.make_context(info_name, args, parent, **extra)
 

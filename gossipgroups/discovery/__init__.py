@@ -1,1 +1,1 @@
-"""Finds other coordinators and keys: seeds, URLs, the per-user directory, key files."""
+"""Finds other coordinators: seeds, DNS, mDNS, and the per-user directory with its default key."""

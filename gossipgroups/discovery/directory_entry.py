@@ -14,9 +14,9 @@ import json
 from functools import lru_cache
 from typing import NamedTuple
 
-from gossipgroups.discovery.url import parse_endpoint
 from gossipgroups.errors import GossipError
 from gossipgroups.protocol.ids import NODE_ID_BYTES, Address, check_name, encode_name
+from gossipgroups.settings.url import parse_endpoint
 
 MAX_ENTRY_BYTES = 4096
 """More than twice the largest valid file: a 255-byte cluster name, escaped at six characters per byte."""

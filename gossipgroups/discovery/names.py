@@ -10,9 +10,9 @@ from collections.abc import Awaitable, Callable, Sequence
 import trio
 
 from gossipgroups.discovery.threads import run_in_thread
-from gossipgroups.discovery.url import DEFAULT_PORT, parse_endpoint
-from gossipgroups.green_threads import native
+from gossipgroups.process.green_threads import native
 from gossipgroups.protocol.ids import Address
+from gossipgroups.settings.url import DEFAULT_PORT, parse_endpoint
 
 LOOKUP_TIMEOUT = 60.0
 """Seconds after which a lookup counts as hung. A dead name server costs glibc 5 s per search domain."""

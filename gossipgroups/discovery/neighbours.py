@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING, Any
 
 import trio
 
-from gossipgroups.clocks import monotonic
 from gossipgroups.discovery.directory_entry import cluster_prefix
 from gossipgroups.discovery.names import numeric_host
 from gossipgroups.discovery.threads import run_in_thread
 from gossipgroups.errors import InvalidValue
-from gossipgroups.green_threads import thread_patcher
+from gossipgroups.process.clocks import monotonic
+from gossipgroups.process.green_threads import thread_patcher
 from gossipgroups.protocol.backoff import backoff
 from gossipgroups.protocol.ids import Address
 

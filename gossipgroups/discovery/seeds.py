@@ -24,7 +24,12 @@ from gossipgroups.discovery.names import (
 )
 from gossipgroups.discovery.neighbours import Neighbours, check_mdns
 from gossipgroups.discovery.service_records import look_up_service
-from gossipgroups.discovery.url import (
+from gossipgroups.errors import GossipError, InvalidValue
+from gossipgroups.process.error_boundary import ErrorBoundary
+from gossipgroups.process.logs import discovery_logger as logger
+from gossipgroups.protocol.backoff import backoff
+from gossipgroups.protocol.ids import Address
+from gossipgroups.settings.url import (
     SeedList,
     check_seed,
     format_endpoint,
@@ -33,11 +38,6 @@ from gossipgroups.discovery.url import (
     parse_endpoint,
     parse_seeds,
 )
-from gossipgroups.error_boundary import ErrorBoundary
-from gossipgroups.errors import GossipError, InvalidValue
-from gossipgroups.logs import discovery_logger as logger
-from gossipgroups.protocol.backoff import backoff
-from gossipgroups.protocol.ids import Address
 
 SLOW_SEED_GRACE = 0.5
 """Seconds to wait for other seeds once one has resolved. Together they decide which address to bind."""

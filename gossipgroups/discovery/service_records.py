@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from gossipgroups.discovery.names import LOOKUP_TIMEOUT
 from gossipgroups.discovery.threads import run_in_thread
-from gossipgroups.green_threads import call_in_application, patcher
+from gossipgroups.process.green_threads import call_in_application, patcher
 
 if TYPE_CHECKING:
     from dns.asyncresolver import Resolver

@@ -1,1 +1,1 @@
-"""Text and JSON output shared by the command line, the web application and the admin socket."""
+"""Text, tables and JSON rows for the command line, the web application and the admin socket."""

@@ -10,7 +10,7 @@ from threading import RLock
 from typing import Any, Literal, NamedTuple, Protocol, get_args
 from weakref import WeakSet
 
-from gossipgroups.clocks import monotonic
+from gossipgroups.process.clocks import monotonic
 from gossipgroups.protocol.snapshot import Snapshot
 
 Outcome = Literal["succeeded", "rejected", "failed", "outage", "cancelled"]

@@ -16,14 +16,14 @@ from pathlib import Path
 
 from gossipgroups.discovery.local_directory import LocalDirectory
 from gossipgroups.discovery.local_io import run_local_io
-from gossipgroups.discovery.precedence import FormerCluster
-from gossipgroups.discovery.url import shown_cluster
 from gossipgroups.errors import InvalidValue
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.node import Node
 from gossipgroups.runtime.admin.client import query_all
 from gossipgroups.runtime.handle import Settings
 from gossipgroups.runtime.seed_pings import find_foreign_seed, silent_seeds
+from gossipgroups.settings.precedence import FormerCluster
+from gossipgroups.settings.url import shown_cluster
 
 
 async def find_former_cluster(settings: Settings, node: Node, bound: Address) -> InvalidValue | None:

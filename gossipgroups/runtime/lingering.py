@@ -14,10 +14,10 @@ from functools import partial
 import trio
 
 from gossipgroups.errors import CoordinatorClosed
-from gossipgroups.logs import logger
+from gossipgroups.process import log_queue
+from gossipgroups.process.logs import logger
 from gossipgroups.protocol.groups.rules import Join, Leave, Update
 from gossipgroups.protocol.ids import CLAIM_GROUPS, Address
-from gossipgroups.reactor import log_queue
 from gossipgroups.runtime.calls import Operation
 from gossipgroups.runtime.handle import NodeHandle
 from gossipgroups.runtime.publisher import Publisher

@@ -9,14 +9,14 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from gossipgroups.logs import logger
+from gossipgroups.process.logs import logger
+from gossipgroups.process.stacks import describe_frames
 from gossipgroups.protocol.groups.rules import Join, Leave
 from gossipgroups.protocol.ids import CLAIM_GROUPS, NodeId
 from gossipgroups.protocol.registers import encode_capabilities
 from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.runtime.calls import Operation
 from gossipgroups.runtime.handle import EventLoop, NodeHandle
-from gossipgroups.stacks import describe_frames
 
 PATIENCE = 10.0
 """Seconds after which a loop counts as blocked, unless `Config.busy_timeout` is shorter."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from math import inf
 
-from gossipgroups.clocks import monotonic
+from gossipgroups.process.clocks import monotonic
 from gossipgroups.protocol.keys import PLAIN, Key, KeyRing
 
 

@@ -14,7 +14,7 @@ from functools import partial
 from typing import NamedTuple
 
 from gossipgroups.errors import CoordinatorClosed
-from gossipgroups.logs import is_worth_logging, logger
+from gossipgroups.process.logs import is_worth_logging, logger
 from gossipgroups.protocol.groups.memberships import Memberships
 from gossipgroups.protocol.groups.rules import Join, Leave, LeaveAll, Settle, Update
 from gossipgroups.protocol.ids import CLAIM_GROUPS

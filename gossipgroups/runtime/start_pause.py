@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable
 import trio
 
 from gossipgroups.errors import GossipError
-from gossipgroups.logs import logger
+from gossipgroups.process.logs import logger
 from gossipgroups.runtime.handle import Settings
 
 FindObstacle = Callable[[], Awaitable[GossipError | None]]

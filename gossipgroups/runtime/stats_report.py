@@ -6,8 +6,8 @@ from collections import Counter
 from itertools import accumulate
 from typing import Any
 
+from gossipgroups.process import log_queue
 from gossipgroups.protocol.stats import CONVERGENCE_BOUNDS
-from gossipgroups.reactor import log_queue
 from gossipgroups.runtime.handle import NodeHandle
 
 

@@ -6,10 +6,10 @@ from dataclasses import dataclass
 from typing import NamedTuple
 from weakref import WeakValueDictionary
 
+from gossipgroups.process.futures import Future
 from gossipgroups.protocol.convergence.reports import EventReporter
 from gossipgroups.protocol.convergence.view_reports import ViewReport
 from gossipgroups.protocol.ids import NodeId
-from gossipgroups.reactor.futures import Future
 from gossipgroups.runtime.calls import ResultCall
 
 

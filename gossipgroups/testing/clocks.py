@@ -15,8 +15,8 @@ from pkgutil import resolve_name
 from types import BuiltinFunctionType
 from typing import Any
 
-from gossipgroups.logs import error_hook
-from gossipgroups.stacks import package_of
+from gossipgroups.process.logs import error_hook
+from gossipgroups.process.stacks import package_of
 from gossipgroups.testing.references import SavedReferences, replace_globals
 from gossipgroups.testing.threads.patching import StandIn
 from gossipgroups.testing.threads.python_internals import (

@@ -13,7 +13,7 @@ import trio
 
 from gossipgroups.errors import InvalidValue, SeedsUnreachable, first_exception
 from gossipgroups.introspection import name_of
-from gossipgroups.logs import error_hook, warning_hook
+from gossipgroups.process.logs import error_hook, warning_hook
 from gossipgroups.runtime.tracing import current_tracer
 from gossipgroups.testing.history import Fault, Note
 from gossipgroups.testing.medium import Line

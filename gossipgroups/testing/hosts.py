@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 
-from gossipgroups.logs import warning_hook
+from gossipgroups.process.logs import warning_hook
 
 ANY = "0.0.0.0"  # noqa: S104
 LOOPBACK = "127.0.0.1"

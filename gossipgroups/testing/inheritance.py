@@ -20,7 +20,7 @@ from functools import partial, wraps
 from multiprocessing.pool import ThreadPool
 from typing import Any
 
-from gossipgroups.green_threads import replace_run
+from gossipgroups.process.green_threads import replace_run
 from gossipgroups.testing.patches import Patches
 from gossipgroups.testing.real_sockets import GUARDS
 from gossipgroups.testing.scheduler import START_WORKER

@@ -12,8 +12,8 @@ from typing import Any
 
 import trio
 
-from gossipgroups.discovery.environment import simulated_member_id
-from gossipgroups.logs import error_hook, warning_hook
+from gossipgroups.process.logs import error_hook, warning_hook
+from gossipgroups.settings.environment import simulated_member_id
 from gossipgroups.testing.scheduler import ForcedCancellation, Suspension
 from gossipgroups.testing.threads.program import ThreadedProgram, is_clean_exit
 from gossipgroups.testing.threads.python_internals import current_frame

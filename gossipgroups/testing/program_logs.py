@@ -9,7 +9,7 @@ from functools import wraps
 from typing import Any
 
 from gossipgroups.errors import first_exception
-from gossipgroups.logs import report_error, warning_hook
+from gossipgroups.process.logs import report_error, warning_hook
 from gossipgroups.testing.patches import Patches
 from gossipgroups.testing.process import current_process
 from gossipgroups.testing.recorder import MAX_TEXT, describe_error

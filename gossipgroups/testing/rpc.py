@@ -15,9 +15,9 @@ from typing import Any, overload
 import trio
 
 from gossipgroups.errors import InvalidValue, shortened
-from gossipgroups.logs import error_hook
+from gossipgroups.process.futures import Future
+from gossipgroups.process.logs import error_hook
 from gossipgroups.protocol.ids import Address
-from gossipgroups.reactor.futures import Future
 from gossipgroups.testing.hosts import LOOPBACK
 from gossipgroups.testing.network import SimulatedNetwork
 from gossipgroups.testing.process import Process

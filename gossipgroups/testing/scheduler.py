@@ -17,8 +17,8 @@ from typing import Any
 import trio
 from trio.lowlevel import RunVar, Task
 
+from gossipgroups.process.trio_internals import check_simulation_support
 from gossipgroups.testing.patches import Patches
-from gossipgroups.trio_internals import check_simulation_support
 
 _order_of_new_runs: ContextVar[Random | None] = ContextVar("gossipgroups.testing.order", default=None)
 _orders_of_run: RunVar[tuple[Random, ...]] = RunVar("gossipgroups.testing.orders", default=())

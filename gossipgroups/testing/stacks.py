@@ -9,7 +9,7 @@ from types import FrameType
 
 from trio.lowlevel import Task
 
-from gossipgroups.stacks import HIDDEN_PACKAGES, awaiting_frames, package_of
+from gossipgroups.process.stacks import HIDDEN_PACKAGES, awaiting_frames, package_of
 from gossipgroups.testing.process import current_process
 from gossipgroups.testing.threads.program import ThreadedProgram
 from gossipgroups.testing.threads.python_internals import frame_of

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from math import inf
 from typing import NamedTuple
 
-from gossipgroups.discovery.environment import VARIABLES
+from gossipgroups.settings.environment import VARIABLES
 from gossipgroups.testing.history import JobName
 
 MIN_JOIN_TIME = 3.0

@@ -26,7 +26,7 @@ from weakref import WeakKeyDictionary
 import sniffio  # a dependency of trio
 import trio
 
-from gossipgroups.logs import error_hook, logger
+from gossipgroups.process.logs import error_hook, logger
 from gossipgroups.testing.real_threads import RealThreads
 
 Ts = TypeVarTuple("Ts")

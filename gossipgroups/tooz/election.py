@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from tooz import coordination
 
-from gossipgroups.blocking import BlockingCoordinator, Request
+from gossipgroups.api.blocking import BlockingCoordinator, Request
 from gossipgroups.errors import GroupNotCreated, MemberAlreadyJoined, MemberNotJoined
 from gossipgroups.protocol.ids import decode_name, encode_name
 from gossipgroups.tooz.results import seconds_until, settle_unreported

@@ -15,7 +15,7 @@ from urllib.parse import unquote, unquote_plus
 import tooz
 from tooz import coordination
 
-from gossipgroups.green_threads import SIGNAL_INTERVAL
+from gossipgroups.process.green_threads import SIGNAL_INTERVAL
 
 _HOST = r"(\[[\w:.%]+\]|[\w.%-]*)(:\d+)?"
 _URL = re.compile(rf"file:///.*|[\w+.-]+://((?P<login>[^/?#\[\]]*)@)?{_HOST}(,{_HOST})*([/?][^@#]*)?")

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 import tooz
 from tooz import coordination
 
-from gossipgroups.blocking import BlockingCoordinator, Request
+from gossipgroups.api.blocking import BlockingCoordinator, Request
 from gossipgroups.errors import (
     GossipError,
     GroupAlreadyExists,
@@ -24,7 +24,7 @@ from gossipgroups.errors import (
     SeedsUnreachable,
     describe_unreachable,
 )
-from gossipgroups.logs import logger
+from gossipgroups.process.logs import logger
 from gossipgroups.protocol.groups.rules import Settle
 from gossipgroups.protocol.ids import check_name, encode_name
 from gossipgroups.runtime.calls import Operation

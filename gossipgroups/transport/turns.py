@@ -10,7 +10,7 @@ from math import inf
 
 import trio
 
-from gossipgroups.reactor.loop import Loop, current_loop
+from gossipgroups.process.loop import Loop, current_loop
 from gossipgroups.transport.udp.interface import Datagrams
 from gossipgroups.transport.udp.kernel import KernelDatagrams
 

@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping, Sequence
 from itertools import islice
 from typing import Any
 
-from gossipgroups.calling.choice import port_of
+from gossipgroups.calling.rules.choice import port_of
 from gossipgroups.formatting.rows import Fields
 from gossipgroups.protocol.groups.view import capabilities_of
 from gossipgroups.protocol.ids import Address

@@ -9,7 +9,7 @@ from starlette.datastructures import Headers
 from starlette.responses import PlainTextResponse
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from gossipgroups.error_boundary import ErrorBoundary
+from gossipgroups.process.error_boundary import ErrorBoundary
 
 _PROXY_HEADERS = ("forwarded", "via", "x-forwarded-", "x-real-ip")
 _NOT_LOOPBACK = (

@@ -14,7 +14,7 @@ from typing import Any
 
 from gossipgroups.errors import GossipError
 from gossipgroups.formatting.rows import Fields
-from gossipgroups.logs import logger
+from gossipgroups.process.logs import logger
 from gossipgroups.runtime.admin.client import query_each
 from gossipgroups.runtime.admin.holders import lacks_listener
 from gossipgroups.runtime.admin.listeners import Listener, LocalAddress, find_entrances

@@ -11,8 +11,8 @@ from math import inf
 
 import trio
 
+from gossipgroups.formatting.tables import Cell, Table
 from gossipgroups.formatting.text import counted
-from gossipgroups.simulator.tables import Cell, Table
 from sims.calling.fleet import MEMBERS, Fleet, Request, open_fleet
 from sims.calling.member import CALL_SECONDS, Mode
 from sims.calling.traffic import ROUTES

@@ -10,9 +10,9 @@ from statistics import median
 
 import click
 
+from gossipgroups.formatting.tables import Table
 from gossipgroups.formatting.text import counted
 from gossipgroups.protocol.keys import Key, KeyRing
-from gossipgroups.simulator.tables import Table
 from sims.cost.cases import CASES, cost
 from sims.cost.scene import Scene
 from sims.cost.sockets import socket_costs

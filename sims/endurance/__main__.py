@@ -10,8 +10,8 @@ import sys
 
 import click
 
+from gossipgroups.formatting.tables import Cell, Table
 from gossipgroups.formatting.text import counted
-from gossipgroups.simulator.tables import Cell, Table
 from gossipgroups.testing.sweep import Where, options, sweep
 from sims.endurance.conditions import CONDITIONS
 from sims.endurance.memory import BYTES

@@ -8,7 +8,7 @@ from pathlib import Path
 import trio
 
 from gossipgroups import Config, Coordinator, Key, KeyRing, open_coordinator
-from gossipgroups.discovery.key_source import KeyFile
+from gossipgroups.settings.key_source import KeyFile
 from gossipgroups.testing import SimulatedNetwork
 
 GROUP = "workers"

@@ -14,8 +14,8 @@ from statistics import mean, median
 from typing import TYPE_CHECKING
 
 from gossipgroups.config import Config
+from gossipgroups.formatting.tables import Cell, Table, shown
 from gossipgroups.protocol.groups.rules import Create, Join, Leave
-from gossipgroups.simulator.tables import Cell, Table, shown
 from gossipgroups.testing.medium import HEADER_BYTES, Line
 from sims.engine import Process, Simulation, address_of
 from sims.experiments.experiment import Experiment, Row, Scale, main

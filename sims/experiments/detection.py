@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 import click
 
 from gossipgroups.config import PRESETS
-from gossipgroups.simulator.tables import Cell, Table, shown
+from gossipgroups.formatting.tables import Cell, Table, shown
 from gossipgroups.testing.latency import Latency, LogNormal, Uniform
 from gossipgroups.testing.medium import CALM, Line
 from sims.engine import Process, Simulation, address_of

@@ -26,9 +26,9 @@ from typing import TYPE_CHECKING, Any
 import click
 
 import gossipgroups
+from gossipgroups.formatting.tables import Cell, Table
 from gossipgroups.formatting.text import counted
 from gossipgroups.protocol import node
-from gossipgroups.simulator.tables import Cell, Table
 from gossipgroups.testing.sweep import Where, options, sweep
 from sims.experiments.journal import (
     CASES,

@@ -12,10 +12,10 @@ from dataclasses import asdict, dataclass
 from typing import TYPE_CHECKING
 
 from gossipgroups.events import Event, MemberJoinedGroup, MemberLeftGroup
+from gossipgroups.formatting.tables import Table, shown
 from gossipgroups.protocol.convergence.operations import Outcome
 from gossipgroups.protocol.groups.rules import Join, Leave
 from gossipgroups.protocol.registers import encode_capabilities
-from gossipgroups.simulator.tables import Table, shown
 from gossipgroups.testing.medium import Line
 from sims.engine import Process, Simulation, Watcher
 from sims.experiments.detection import LATENCIES

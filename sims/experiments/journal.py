@@ -16,7 +16,7 @@ from zlib import crc32
 
 import click
 
-from gossipgroups.simulator.tables import Cell
+from gossipgroups.formatting.tables import Cell
 
 CASES = "cases.jsonl"
 """The journal's file name. The file is deleted when the run completes."""

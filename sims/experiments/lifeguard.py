@@ -14,10 +14,10 @@ from statistics import median
 from typing import TYPE_CHECKING
 
 from gossipgroups.config import Config
+from gossipgroups.formatting.tables import Table
 from gossipgroups.formatting.text import counted
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.swim.parts import Part
-from gossipgroups.simulator.tables import Table
 from sims.engine import Simulation
 from sims.experiments.experiment import Experiment, Row, Scale, main
 from sims.experiments.runs import RUNS, by_run, explain_ranges, ranged, repeated

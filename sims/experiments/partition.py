@@ -14,10 +14,10 @@ from typing import TYPE_CHECKING
 
 from gossipgroups.config import Config
 from gossipgroups.events import Event, MemberLeftGroup, NodeFailed
+from gossipgroups.formatting.tables import Table, shown
 from gossipgroups.formatting.text import counted
 from gossipgroups.protocol.convergence.operations import Applied, Outcome
 from gossipgroups.protocol.groups.rules import Command, Create, Delete, Join, Leave
-from gossipgroups.simulator.tables import Table, shown
 from sims.engine import Process, Simulation, Watcher
 from sims.experiments.experiment import Experiment, Row, Scale, main
 from sims.measures.cluster import NOTHING, is_whole, join_all, make_whole, start_nodes

@@ -12,10 +12,10 @@ from dataclasses import asdict, dataclass, field, replace
 from typing import TYPE_CHECKING
 
 from gossipgroups.config import PRESETS
+from gossipgroups.formatting.tables import Cell, Table
 from gossipgroups.plan import LATENCIES as MEDIANS
 from gossipgroups.plan import Network, Plan, Times, plan
 from gossipgroups.protocol.groups.rules import Leave
-from gossipgroups.simulator.tables import Cell, Table
 from gossipgroups.testing.medium import HEADER_BYTES, Line
 from sims.engine import Process, Simulation, address_of
 from sims.experiments.detection import LATENCIES

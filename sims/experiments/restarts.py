@@ -22,8 +22,8 @@ import trio
 from trio.testing import MockClock
 
 from gossipgroups import Coordinator, GossipError, open_coordinator
+from gossipgroups.formatting.tables import Cell, Table, shown
 from gossipgroups.protocol.registers import decode_register
-from gossipgroups.simulator.tables import Cell, Table, shown
 from gossipgroups.testing import Line, SimulatedNetwork
 from sims.experiments.detection import LATENCIES
 from sims.experiments.experiment import Experiment, Row, Scale, main

@@ -12,7 +12,7 @@ from typing import Any
 
 import click
 
-from gossipgroups.simulator.tables import Cell, shown
+from gossipgroups.formatting.tables import Cell, shown
 from sims.experiments.experiment import Row, Scale
 from sims.measures.rows import number, numbers
 

@@ -12,8 +12,8 @@ from statistics import mean, median
 from typing import TYPE_CHECKING
 
 from gossipgroups.config import Config
+from gossipgroups.formatting.tables import Table, shown
 from gossipgroups.protocol.swim.parts import Part
-from gossipgroups.simulator.tables import Table, shown
 from gossipgroups.testing.latency import Constant
 from gossipgroups.testing.medium import CLEAR
 from sims.engine import Simulation, Watcher, address_of

@@ -12,9 +12,9 @@ from statistics import median
 from typing import TYPE_CHECKING
 
 from gossipgroups.config import Config
+from gossipgroups.formatting.tables import Cell, Table, shown
 from gossipgroups.protocol.groups.rules import Join, Leave, Update
 from gossipgroups.protocol.registers import decode_capabilities, encode_capabilities
-from gossipgroups.simulator.tables import Cell, Table, shown
 from gossipgroups.testing.latency import LogNormal
 from gossipgroups.testing.medium import HEADER_BYTES, Line
 from sims.engine import Process, Simulation, address_of

@@ -11,8 +11,8 @@ from contextlib import ExitStack, asynccontextmanager, suppress
 
 import trio
 
-from gossipgroups.discovery.url import parse_endpoint
 from gossipgroups.protocol.ids import Address
+from gossipgroups.settings.url import parse_endpoint
 from sims.hostile.wire import Recorded, udp
 
 LOOPBACK = "127.0.0.1"

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from typing import Any
 
 import gossipgroups
-from gossipgroups.simulator.tables import Table
+from gossipgroups.formatting.tables import Table
 from sims.hostile.figures import AttackResult, Churn, Figure, Skipped
 from sims.hostile.options import Options
 

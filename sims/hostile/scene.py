@@ -15,7 +15,6 @@ from pathlib import Path
 
 import trio
 
-from gossipgroups.discovery.url import parse_endpoint
 from gossipgroups.errors import BadPacket
 from gossipgroups.protocol.ids import WILDCARD_ID, Address, NodeId
 from gossipgroups.protocol.keys import Key
@@ -23,6 +22,7 @@ from gossipgroups.protocol.wire.codec import unpack_payload
 from gossipgroups.protocol.wire.header import HEADER_BYTES, unpack_header
 from gossipgroups.protocol.wire.messages import Cookie, Ping
 from gossipgroups.protocol.wire.seal import TAGGED_BYTES
+from gossipgroups.settings.url import parse_endpoint
 from sims.hostile.options import Options
 from sims.hostile.packets import PacketBuilder
 from sims.hostile.relay import Relay

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from statistics import median, quantiles
 
-from gossipgroups.simulator.tables import Cell, Table, shown
+from gossipgroups.formatting.tables import Cell, Table, shown
 from sims.interfaces.subjects import Section
 
 CPU, ELAPSED, VIRTUAL = "CPU", "elapsed", "virtual"

@@ -12,7 +12,7 @@ from typing import Any
 
 import trio
 
-from gossipgroups.coordinator import Coordinator
+from gossipgroups.api.coordinator import Coordinator
 from gossipgroups.protocol.ids import NODE_ID_BYTES, Address, NodeId
 from gossipgroups.protocol.registers import (
     GroupRegister,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from gossipgroups.simulator.tables import Cell
+from gossipgroups.formatting.tables import Cell
 
 
 def number(row: Mapping[str, Cell], column: str) -> float:

@@ -14,10 +14,10 @@ from typing import Any
 import click
 import trio
 
+from gossipgroups.cli.simulate.values import fraction
 from gossipgroups.errors import InvalidValue, first_exception
 from gossipgroups.formatting.text import counted
-from gossipgroups.parsing import parse_duration
-from gossipgroups.simulator.values import fraction
+from gossipgroups.settings.parsing import parse_duration
 from sims.peers.phases import PHASES, Options, Samples, measure, steps
 from sims.peers.report import Report, pool
 from sims.peers.systems import PEERS, System, find

@@ -8,7 +8,7 @@ from math import inf, isfinite
 from statistics import fmean, median
 from typing import Any
 
-from gossipgroups.simulator.tables import Cell, Table, shown
+from gossipgroups.formatting.tables import Cell, Table, shown
 from sims.peers.phases import Options, Samples
 from sims.peers.systems import SUBJECT, System
 

@@ -11,8 +11,8 @@ from math import inf
 
 import click
 
+from gossipgroups.formatting.tables import Table
 from gossipgroups.formatting.text import counted
-from gossipgroups.simulator.tables import Table
 from gossipgroups.testing.sweep import Where, options, sweep
 from sims.repair.cases import Case, draw
 from sims.repair.run import Outcome, run

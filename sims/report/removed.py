@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
-from gossipgroups.simulator.tables import Cell, Table, shown
+from gossipgroups.formatting.tables import Cell, Table, shown
 
 _TABLE = re.compile(
     r"\*\*(?P<title>.+)\*\*\n\n(?P<lines>(?:\|.*\n){2,})(?:\n(?P<note>(?!\*\*).+)\n)?\n?",

@@ -14,8 +14,8 @@ from typing import Any
 
 import click
 
+from gossipgroups.formatting.tables import Table
 from gossipgroups.formatting.text import counted
-from gossipgroups.simulator.tables import Table
 from sims.experiments import load
 from sims.experiments.experiment import (
     PLOT,

@@ -19,15 +19,15 @@ from math import ceil
 import click
 import trio
 
+from gossipgroups.cli.simulate import output
+from gossipgroups.cli.simulate.jobs import summarise_jobs
+from gossipgroups.cli.simulate.options import ScenarioCommand
+from gossipgroups.cli.simulate.result import Result
+from gossipgroups.cli.simulate.scenario import DOWN, GROUP, SUSPENDED, Change, Scenario, node_name
+from gossipgroups.cli.simulate.summary import Traffic, summarise
+from gossipgroups.cli.simulate.views import Views
 from gossipgroups.config import PRESETS
 from gossipgroups.errors import first_exception
-from gossipgroups.simulator import output
-from gossipgroups.simulator.jobs import summarise_jobs
-from gossipgroups.simulator.options import ScenarioCommand
-from gossipgroups.simulator.result import Result
-from gossipgroups.simulator.scenario import DOWN, GROUP, SUSPENDED, Change, Scenario, node_name
-from gossipgroups.simulator.summary import Traffic, summarise
-from gossipgroups.simulator.views import Views
 from gossipgroups.testing.history import JobChange, JobName, ProcessChange
 from gossipgroups.testing.medium import HEADER_BYTES
 from gossipgroups.testing.page.lanes import Lanes

@@ -18,7 +18,7 @@ from types import UnionType
 from typing import Any, Literal, Union, get_args, get_origin, get_type_hints
 
 from gossipgroups.errors import InvalidValue
-from gossipgroups.parsing import FOREVER, suggestion
+from gossipgroups.settings.parsing import FOREVER, suggestion
 from gossipgroups.testing.latency import Constant, Exponential, Latency, LogNormal, Recorded, Uniform
 from sims.schedules.schedule import Schedule
 from sims.schedules.steps import STEPS, Step

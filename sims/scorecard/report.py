@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from statistics import fmean
 
-from gossipgroups.simulator.tables import Cell, Table, shown
+from gossipgroups.formatting.tables import Cell, Table, shown
 from sims.scorecard.calibration import LOSS, FalseAlarms, Miss
 from sims.scorecard.figures import TOLERANCES
 from sims.scorecard.scores import Scores

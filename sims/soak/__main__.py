@@ -12,7 +12,7 @@ import click
 import trio
 
 from gossipgroups.config import PRESETS
-from gossipgroups.simulator.tables import Table
+from gossipgroups.formatting.tables import Table
 from sims.processes.cluster import WorkerFailed
 from sims.processes.progress import open_progress
 from sims.scripts.catalogue import announce

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from statistics import median
 
-from gossipgroups.simulator.tables import Cell, Table
+from gossipgroups.formatting.tables import Cell, Table
 
 MIN_SAMPLES = 9
 """Minimum number of samples, which gives three for each third of the run."""

@@ -17,7 +17,7 @@ from typing import Any
 import trio
 
 from gossipgroups import Key, KeyFile, KeyRing
-from gossipgroups.simulator.tables import Cell, Table
+from gossipgroups.formatting.tables import Cell, Table
 from sims.processes.cluster import WORKER_TIMEOUT, Cluster
 from sims.processes.group import NAMES, group_of
 from sims.processes.progress import Progress

@@ -25,9 +25,9 @@ import pytest
 import gossipgroups as gg
 from gossipgroups import BlockingCoordinator, get_coordinator
 from gossipgroups.discovery.local_directory import MAX_ENTRIES
+from gossipgroups.process import thread
 from gossipgroups.protocol.groups.rules import Create
 from gossipgroups.protocol.node import Node
-from gossipgroups.reactor import thread
 from gossipgroups.runtime.calls import Operation, Query
 from tests.support.waiting import LIMIT, address_of, wait_until
 
@@ -467,7 +467,7 @@ def test_new_coordinator_starts_after_all_descriptors_are_closed() -> None:
 FORK = """
 import os, sys, threading
 import gossipgroups as gg
-from gossipgroups.blocking import Request
+from gossipgroups.api.blocking import Request
 from gossipgroups.runtime.calls import Query
 
 parent = gg.get_coordinator("gossip:///fork?preset=local", "parent")

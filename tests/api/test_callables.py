@@ -12,7 +12,7 @@ import pytest
 import trio
 
 import gossipgroups as gg
-from gossipgroups.simulator.programs import Program
+from gossipgroups.cli.simulate.programs import Program
 from gossipgroups.testing import Schedule
 from gossipgroups.testing.backends import infer_backend
 from tests.conformance.virtual import simulated

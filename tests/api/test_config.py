@@ -7,8 +7,8 @@ from dataclasses import FrozenInstanceError, fields
 import pytest
 
 from gossipgroups.config import DATAGRAM_BYTES, MAY_BE_ZERO, PRESETS, Config
-from gossipgroups.discovery.precedence import resolve_settings
 from gossipgroups.errors import GossipError, InvalidValue
+from gossipgroups.settings.precedence import resolve_settings
 
 
 def test_presets_are_registered_and_default_is_lan() -> None:

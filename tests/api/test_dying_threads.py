@@ -6,7 +6,7 @@ import threading
 import pytest
 
 import gossipgroups as gg
-from gossipgroups.reactor.log_queue import LogQueue
+from gossipgroups.process.log_queue import LogQueue
 from tests.support.blocking_members import open_members
 from tests.support.waiting import LIMIT, wait_until
 
@@ -32,8 +32,8 @@ def kill_next(monkeypatch):
 
     monkeypatch.setattr(threading.Thread, "start", start_broken)
     # The threads of an earlier test may still be running.
-    monkeypatch.setattr("gossipgroups.reactor.thread._current", None)
-    monkeypatch.setattr("gossipgroups.reactor.log_queue._queue", LogQueue())
+    monkeypatch.setattr("gossipgroups.process.thread._current", None)
+    monkeypatch.setattr("gossipgroups.process.log_queue._queue", LogQueue())
     return doomed.add
 
 

@@ -173,12 +173,12 @@ def test_sigint_at_any_line_of_open_coordinator(isolation, check_cleanup):
             pass
 
     modules = (
-        "coordinator",
+        "api/coordinator",
         "api/callbacks",
         "api/node_task",
-        "reactor/thread",
+        "process/thread.py",
         "runtime/runner",
-        "reactor/futures",
+        "process/futures",
     )
     prefixes = tuple(f"{LIBRARY}/{module}" for module in modules)
     interrupter = Interrupter(lambda: signal.raise_signal(signal.SIGINT), prefixes)

@@ -16,7 +16,7 @@ import pytest
 
 import gossipgroups as gg
 from gossipgroups import Address, Config, InvalidValue, get_coordinator, open_coordinator
-from gossipgroups.discovery.environment import VARIABLES
+from gossipgroups.settings.environment import VARIABLES
 from tests.support.waiting import LIMIT, address_of
 
 KEY = gg.Key(random.Random(0).randbytes(32))

@@ -9,8 +9,8 @@ from contextlib import contextmanager
 import pytest
 
 import gossipgroups as gg
-from gossipgroups import green_threads
-from gossipgroups.reactor.futures import Future
+from gossipgroups.process import green_threads
+from gossipgroups.process.futures import Future
 from tests.support.waiting import LIMIT, free_port, wait_until
 
 pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="needs pthread_kill")
@@ -118,7 +118,7 @@ def send():
     future.set_result(None)
 
 with ThreadPoolExecutor() as pool:
-    future = pool.submit(__import__, "gossipgroups.reactor.futures", fromlist=["Future"]).result().Future()
+    future = pool.submit(__import__, "gossipgroups.process.futures", fromlist=["Future"]).result().Future()
     handled = threading.Semaphore(0)
     signal.signal(signal.SIGTERM, lambda *_: handled.release())
     pool.submit(send)

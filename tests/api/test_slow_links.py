@@ -11,7 +11,7 @@ import trio
 import gossipgroups as gg
 from gossipgroups.cli.check.running import diagnose_running
 from gossipgroups.protocol.ids import Address
-from gossipgroups.runtime.flapping import MAX_GAP
+from gossipgroups.runtime.logs.flapping import MAX_GAP
 from gossipgroups.testing import Constant, Line, Uniform
 from sims.harness.coordinators import open_coordinators
 from tests.support.check_evidence import running

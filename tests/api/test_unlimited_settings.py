@@ -11,8 +11,8 @@ from click.testing import CliRunner
 from gossipgroups import Config, InvalidValue
 from gossipgroups.cli.commands import gossipgroups
 from gossipgroups.cli.options import node_options
-from gossipgroups.discovery.precedence import resolve_settings
-from gossipgroups.discovery.url import parse_url
+from gossipgroups.settings.precedence import resolve_settings
+from gossipgroups.settings.url import parse_url
 from gossipgroups.tooz.options import read_options
 from sims.schedules.document import BadDocument, dump, load
 from tests.support.commands import connection_of

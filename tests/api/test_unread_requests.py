@@ -9,7 +9,7 @@ import weakref
 import pytest
 
 import gossipgroups as gg
-from gossipgroups.reactor.futures import Future
+from gossipgroups.process.futures import Future
 from tests.support.waiting import LIMIT
 
 

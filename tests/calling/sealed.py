@@ -14,8 +14,8 @@ import uvicorn
 from gossipgroups import Key, KeyRing, get_coordinator
 from gossipgroups.api.base import latest_handle_of
 from gossipgroups.calling import AsyncGroupTransport, Server
-from gossipgroups.calling.choice import SEALED_PORT
-from gossipgroups.calling.keychain import REMOVAL_GRACE, Keychain
+from gossipgroups.calling.rules.choice import SEALED_PORT
+from gossipgroups.calling.tls.keychain import REMOVAL_GRACE, Keychain
 from tests.support.waiting import LIMIT
 
 GROUP = "agents"

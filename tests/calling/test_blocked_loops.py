@@ -13,7 +13,7 @@ import pytest
 from gossipgroups import Config, KeyFile, KeyRing, get_coordinator, owner
 from gossipgroups.api.base import snapshot_of
 from gossipgroups.calling import GroupTransport, Server
-from gossipgroups.calling.sessions import SESSION_HEADER, prefix_of
+from gossipgroups.calling.rules.sessions import SESSION_HEADER, prefix_of
 from gossipgroups.runtime.loop_watchdog import is_blocked
 from tests.calling.sealed import OLD
 from tests.calling.world import GROUP, config_of, reply

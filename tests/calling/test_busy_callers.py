@@ -14,7 +14,8 @@ import pytest
 import trio
 
 from gossipgroups import KeyFile, KeyRing, get_coordinator, owner
-from gossipgroups.calling import AsyncGroupTransport, Clients, GroupTransport, Server, exchange, lag
+from gossipgroups.calling import AsyncGroupTransport, Clients, GroupTransport, Server
+from gossipgroups.calling.caller import exchange, lag
 from tests.calling.sealed import OLD
 from tests.calling.world import GROUP, client_of, config_of, reply, simulated
 from tests.support.waiting import LIMIT, wait_until

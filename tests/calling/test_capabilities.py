@@ -10,7 +10,7 @@ import pytest
 from gossipgroups import InvalidValue, LimitExceeded, MemberAlreadyJoined, get_coordinator
 from gossipgroups.api.base import latest_handle_of
 from gossipgroups.calling import Server, advertised
-from gossipgroups.calling.choice import DRAINING, PORT, SEALED_PORT
+from gossipgroups.calling.rules.choice import DRAINING, PORT, SEALED_PORT
 from gossipgroups.protocol.registers import MAX_CAPABILITIES
 from gossipgroups.testing import Constant, Line
 from tests.calling.world import GROUP, URL, client_of, config_of, reply, simulated

@@ -11,8 +11,8 @@ import trio
 
 from gossipgroups import InvalidValue, LimitExceeded, get_coordinator
 from gossipgroups.calling import Server
-from gossipgroups.calling.choice import DRAINING, SEALED_PORT
-from gossipgroups.calling.conversations import SESSION_IDLE_TIME, Conversations
+from gossipgroups.calling.rules.choice import DRAINING, SEALED_PORT
+from gossipgroups.calling.server.conversations import SESSION_IDLE_TIME, Conversations
 from gossipgroups.protocol.registers import MAX_CAPABILITIES, encode_capabilities
 from gossipgroups.testing import Constant, Line
 from tests.calling.world import GROUP, config_of, read_body, reply, simulated

@@ -7,7 +7,7 @@ import httpx2
 import pytest
 
 from gossipgroups.calling import Clients
-from gossipgroups.calling.connector import MAX_DELAY
+from gossipgroups.calling.caller.connector import MAX_DELAY
 from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.runtime.admin.server import _failing_calls
 from gossipgroups.runtime.call_counts import MAX_DEPARTED, OUTCOMES, CallCounts

@@ -11,8 +11,9 @@ from starlette.background import BackgroundTask
 from starlette.requests import Request
 from starlette.responses import Response, StreamingResponse
 
-from gossipgroups.calling import advertising, server_stop
-from gossipgroups.calling.choice import port_of
+from gossipgroups.calling.rules.choice import port_of
+from gossipgroups.calling.server import advertising
+from gossipgroups.calling.server import stop as server_stop
 from tests.calling.sealed import Cluster, in_asyncio, until
 from tests.calling.world import GROUP, client_of, simulated, trusting
 

@@ -9,7 +9,7 @@ import httpx
 import httpx2
 import pytest
 
-from gossipgroups.calling import httpx_internals
+from gossipgroups.calling.caller import httpx_internals
 from gossipgroups.protocol.ids import Address
 
 URLS = [

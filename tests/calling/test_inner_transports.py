@@ -9,8 +9,8 @@ import httpx2
 import pytest
 
 from gossipgroups.calling import GroupTransport
-from gossipgroups.calling.certificates import Certificate
-from gossipgroups.calling.choice import SEALED_PORT
+from gossipgroups.calling.rules.choice import SEALED_PORT
+from gossipgroups.calling.tls.certificates import Certificate
 from tests.calling.sealed import GROUP, NEW, Cluster, in_asyncio
 from tests.support.waiting import LIMIT
 

@@ -8,7 +8,7 @@ import pytest
 
 from gossipgroups import get_coordinator
 from gossipgroups.calling import Server
-from gossipgroups.calling.choice import DRAINING
+from gossipgroups.calling.rules.choice import DRAINING
 from tests.calling.readiness import READY, probe
 from tests.calling.world import GROUP, URL, client_of, config_of, reply, simulated
 

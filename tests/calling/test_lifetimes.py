@@ -9,9 +9,9 @@ import httpx2
 import pytest
 
 from gossipgroups.calling import AsyncGroupTransport, Clients, GroupTransport
-from gossipgroups.calling.choice import Need
-from gossipgroups.calling.router import Router
-from gossipgroups.reactor.futures import Future
+from gossipgroups.calling.caller.router import Router
+from gossipgroups.calling.rules.choice import Need
+from gossipgroups.process.futures import Future
 from tests.calling.world import GROUP, simulated
 
 

@@ -9,7 +9,7 @@ import pytest
 
 from gossipgroups import InvalidValue
 from gossipgroups.calling import Clients
-from gossipgroups.calling.choice import DRAINING
+from gossipgroups.calling.rules.choice import DRAINING
 from tests.calling.world import GROUP, client_of, reply, simulated
 
 

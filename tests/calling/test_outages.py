@@ -10,8 +10,8 @@ import pytest
 from httpx2.websockets import WebSocketNetworkError
 
 from gossipgroups.calling import Clients
-from gossipgroups.calling.choice import Need
-from gossipgroups.calling.router import Router
+from gossipgroups.calling.caller.router import Router
+from gossipgroups.calling.rules.choice import Need
 from gossipgroups.errors import first_exception
 from tests.calling import world as world_module
 from tests.calling.world import GROUP, client_of, reply, simulated

@@ -11,7 +11,7 @@ import pytest
 
 from gossipgroups import get_coordinator
 from gossipgroups.calling import AsyncGroupTransport, GroupTransport
-from gossipgroups.calling.causes import shows_failed_connect
+from gossipgroups.calling.caller.causes import shows_failed_connect
 from tests.calling.world import GROUP, client_of, simulated
 
 

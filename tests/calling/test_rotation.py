@@ -8,8 +8,9 @@ import httpx
 import httpx2
 import pytest
 
-from gossipgroups.calling import Clients, GroupTransport, ServerTLS, keychain
-from gossipgroups.calling.roster import Roster
+from gossipgroups.calling import Clients, GroupTransport, ServerTLS
+from gossipgroups.calling.caller.roster import Roster
+from gossipgroups.calling.tls import keychain
 from tests.calling.sealed import (
     GROUP,
     NEW,

@@ -12,7 +12,7 @@ from hypothesis import given, settings
 
 from gossipgroups import get_coordinator
 from gossipgroups.calling import Server
-from gossipgroups.calling.exchange import DEFAULT_PATIENCE, Exchange
+from gossipgroups.calling.caller.exchange import DEFAULT_PATIENCE, Exchange
 from gossipgroups.testing import Crash, Schedule, Wait
 from gossipgroups.testing.strategies import PATIENT, schedules
 from tests.calling.world import GROUP, client_of, config_of, read_body
@@ -114,7 +114,7 @@ def test_check_finds_a_repeated_post(monkeypatch):
 def test_check_finds_a_call_that_hangs(monkeypatch):
     schedule = Schedule(HOSTS, (Wait(3), *(Crash(host, silent=True) for host in SERVERS)))
     play(schedule)
-    monkeypatch.setattr("gossipgroups.calling.router.Router._end_lost", lambda self, calls: None)
-    monkeypatch.setattr("gossipgroups.calling.pools._keepalive_options", list)
+    monkeypatch.setattr("gossipgroups.calling.caller.router.Router._end_lost", lambda self, calls: None)
+    monkeypatch.setattr("gossipgroups.calling.caller.pools._keepalive_options", list)
     with pytest.raises(AssertionError, match="no_call_hangs"):
         play(schedule)

@@ -7,7 +7,8 @@ from concurrent.futures import ThreadPoolExecutor, wait
 import pytest
 
 from gossipgroups import get_coordinator
-from gossipgroups.calling import Server, server_member
+from gossipgroups.calling import Server
+from gossipgroups.calling.server import member as server_member
 from tests.calling.event_streams import event_source
 from tests.calling.world import GROUP, config_of
 from tests.support.waiting import LIMIT, wait_until

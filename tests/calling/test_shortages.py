@@ -13,9 +13,10 @@ import httpx2
 import pytest
 
 from gossipgroups import owner
-from gossipgroups.calling import Clients, GroupTransport, shortages
-from gossipgroups.calling.sessions import SESSION_HEADER, prefix_of
-from gossipgroups.calling.shortages import WARNING_INTERVAL, find_shortage
+from gossipgroups.calling import Clients, GroupTransport
+from gossipgroups.calling.caller import shortages
+from gossipgroups.calling.caller.shortages import WARNING_INTERVAL, find_shortage
+from gossipgroups.calling.rules.sessions import SESSION_HEADER, prefix_of
 from gossipgroups.testing.streams.tcp_socket import Socket
 from tests.calling.world import GROUP, client_of, simulated
 

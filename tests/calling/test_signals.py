@@ -11,7 +11,7 @@ import uvicorn
 from sse_starlette import EventSourceResponse, sse
 
 from gossipgroups.calling import Server
-from gossipgroups.calling.signals import listening
+from gossipgroups.calling.server.signals import listening
 from tests.calling.event_streams import event_source, read_events
 from tests.calling.world import GROUP, config_of, simulated
 

@@ -9,8 +9,8 @@ import pytest
 
 from gossipgroups import KeyFile, KeyRing, get_coordinator
 from gossipgroups.api.base import latest_handle_of
-from gossipgroups.calling.choice import SEALED_PORT
-from gossipgroups.calling.keychain import REMOVAL_GRACE
+from gossipgroups.calling.rules.choice import SEALED_PORT
+from gossipgroups.calling.tls.keychain import REMOVAL_GRACE
 from tests.calling.sealed import NEW, OLD
 from tests.support.process import Process
 from tests.support.releases import PRESENT, Release

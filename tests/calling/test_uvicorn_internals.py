@@ -6,7 +6,8 @@ from uvicorn.protocols.http.h11_impl import H11Protocol
 from uvicorn.server import ServerState
 
 from gossipgroups import InvalidValue, get_coordinator
-from gossipgroups.calling import Server, uvicorn_internals
+from gossipgroups.calling import Server
+from gossipgroups.calling.server import uvicorn_internals
 from tests.calling.world import GROUP, config_of, simulated
 
 REFUSAL = r"with uvicorn \d.*internals have changed.*{}.*install an older uvicorn"

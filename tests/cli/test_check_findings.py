@@ -41,7 +41,7 @@ from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.versions import OLDEST_PROTOCOL
 from gossipgroups.protocol.wire.seal import make_seal
-from gossipgroups.runtime.drop_log import DROP_ADVICE
+from gossipgroups.runtime.logs.drop_log import DROP_ADVICE
 from tests.support.check_evidence import HERE, IPV6, ME, OTHER, SEED, row, running
 
 ANY = Address("0.0.0.0", 7946)

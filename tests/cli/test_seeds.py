@@ -9,8 +9,8 @@ from gossipgroups import Address, SeedsUnreachable, open_coordinator
 from gossipgroups.cli.check.command import resolve_seeds
 from gossipgroups.cli.options import Connection
 from gossipgroups.cli.query.remote import observe
-from gossipgroups.discovery.precedence import resolve_settings
 from gossipgroups.discovery.seeds import SYSTEM
+from gossipgroups.settings.precedence import resolve_settings
 from gossipgroups.transport.udp.kernel import KernelDatagrams
 from tests.support.nodes import a_peer
 from tests.support.waiting import free_port

@@ -87,7 +87,7 @@ def test_step_counts_only_under_upgrading_of_a_later_release():
 def test_driver_loses_only_what_needs_an_internal_name():
     source = dedent("""
         from gossipgroups.testing import Wait
-        from gossipgroups.discovery.url import parse_url
+        from gossipgroups.settings.url import parse_url
         SEEDS = parse_url("gossip://a").seeds
         @mark
         def test_seeds():

@@ -14,7 +14,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 import gossipgroups as gg
-from gossipgroups.logs import report_error
+from gossipgroups.process.logs import report_error
 from gossipgroups.testing import Crash, Schedule, Start, Stop, Wait
 from gossipgroups.testing.strategies import ALL_FAULTS, PATIENT, schedules
 from tests.conformance.virtual import hosts

@@ -10,7 +10,7 @@ import pytest
 import trio
 
 import gossipgroups as gg
-from gossipgroups.green_threads import patcher
+from gossipgroups.process.green_threads import patcher
 from gossipgroups.testing import Schedule
 from tests.conformance.hosts import Member, Threads
 

@@ -10,7 +10,7 @@ from itertools import pairwise
 from pathlib import Path
 
 from gossipgroups import Config
-from gossipgroups.parsing import FOREVER
+from gossipgroups.settings.parsing import FOREVER
 from tests.docs.wrapping import filled
 
 PAGE = Path(__file__).parents[2] / "docs" / "configuration.md"

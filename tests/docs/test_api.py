@@ -13,8 +13,8 @@ import pytest
 
 import gossipgroups
 from gossipgroups import BlockingCoordinator, Coordinator, MemberLeftGroup, calling, testing, web
-from gossipgroups.discovery.url import GossipUrl
 from gossipgroups.events import Reason
+from gossipgroups.settings.url import GossipUrl
 from tests.docs.reference.entries import gaps_of
 from tests.docs.reference.outline import PAGES
 from tests.docs.reference.pages import entries_of

@@ -6,8 +6,8 @@ from random import Random
 
 import pytest
 
-from gossipgroups.calling.choice import Member, Need, choose, find_avoided, find_rivals
-from gossipgroups.calling.health import CANCELLED, Attempt, Failure
+from gossipgroups.calling.rules.choice import Member, Need, choose, find_avoided, find_rivals
+from gossipgroups.calling.rules.health import CANCELLED, Attempt, Failure
 from gossipgroups.runtime.call_counts import OUTCOMES
 from tests.docs.monitoring import PANELS, as_workers, expressions, run_scenario
 

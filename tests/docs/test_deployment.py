@@ -10,7 +10,7 @@ from urllib.request import ProxyHandler, build_opener
 import pytest
 
 from gossipgroups import Config, get_coordinator
-from gossipgroups.discovery.url import parse_url
+from gossipgroups.settings.url import parse_url
 from gossipgroups.testing import Heal, Partition, Schedule, Wait
 from tests.docs.shell import run, sample
 from tests.support.manual import commands_of

@@ -8,8 +8,8 @@ from math import inf
 
 import pytest
 
-from gossipgroups.simulator.document import KEYS, WORKLOAD_KEYS, build
-from gossipgroups.simulator.faults import OUTAGES
+from gossipgroups.cli.simulate.document import KEYS, WORKLOAD_KEYS, build
+from gossipgroups.cli.simulate.faults import OUTAGES
 from sims.run.simulate import simulate
 from sims.schedules import load, replay
 from tests.support.manual import ROOT, Block, blocks_of

@@ -11,7 +11,7 @@ import trio
 from trio.testing import MockClock
 
 from gossipgroups import open_coordinator
-from gossipgroups.coordinator import Coordinator
+from gossipgroups.api.coordinator import Coordinator
 from gossipgroups.testing import Line, SimulatedNetwork, Uniform
 
 pytestmark = pytest.mark.long

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from gossipgroups.green_threads import native, native_socket
+from gossipgroups.process.green_threads import native, native_socket
 from tests.support.waiting import LIMIT
 
 pytestmark = pytest.mark.skipif(os.getenv("IMITATED_SYSTEM") != "macos", reason="runs in `tox -e macos`")

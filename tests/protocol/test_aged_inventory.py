@@ -138,7 +138,7 @@ CROSSED_BY = {
     "runtime/test_listeners.py": {
         "test_search_continues_after_unused_descriptors": "listeners.MAX_UNUSED_RUN",
     },
-    "runtime/test_drop_log.py": {
+    "runtime/logs/test_drop_log.py": {
         "test_old_incident_does_not_silence_a_new_one": "drop_log.REMINDER_INTERVAL",
         "test_unknown_host_is_logged_after_rate_limit_refills": "drop_log.LOG_BURST",
     },

@@ -12,8 +12,9 @@ import trio
 
 import gossipgroups as gg
 from gossipgroups.protocol.ids import Address
-from gossipgroups.runtime import call_counts, driver, drop_log, flapping, publisher
+from gossipgroups.runtime import call_counts, driver, publisher
 from gossipgroups.runtime.ask import messages, routing
+from gossipgroups.runtime.logs import drop_log, flapping
 from gossipgroups.testing import SimulatedNetwork
 from gossipgroups.transport.udp.interface import MAX_BATCH
 from tests.support.answering import cluster, echo, gather, host

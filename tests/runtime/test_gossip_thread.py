@@ -9,8 +9,8 @@ import pytest
 import trio
 
 import gossipgroups as gg
-from gossipgroups.reactor import thread
-from gossipgroups.reactor.loop import Loop
+from gossipgroups.process import thread
+from gossipgroups.process.loop import Loop
 from tests.support.waiting import LIMIT, free_port, wait_until
 
 URL = "gossip:///gossip-thread?preset=local"

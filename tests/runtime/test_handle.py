@@ -7,9 +7,9 @@ import trio
 
 from gossipgroups.config import Config
 from gossipgroups.errors import CoordinatorClosed
+from gossipgroups.process.futures import wait_for
 from gossipgroups.protocol.groups.rules import Create
 from gossipgroups.protocol.node import Node
-from gossipgroups.reactor.futures import wait_for
 from gossipgroups.runtime.calls import Operation
 from gossipgroups.runtime.handle import NodeHandle, Settings
 from gossipgroups.runtime.runner import NodeRunner

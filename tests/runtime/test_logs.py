@@ -17,9 +17,9 @@ from trio.testing import MockClock
 
 import gossipgroups
 from gossipgroups import open_coordinator
-from gossipgroups.logs import FieldLogger
+from gossipgroups.process.logs import FieldLogger
 from gossipgroups.protocol.ids import Address, NodeId
-from gossipgroups.runtime.node_log import LINES
+from gossipgroups.runtime.logs.node_log import LINES
 from gossipgroups.testing import SimulatedNetwork
 
 ROOT = Path(gossipgroups.__file__).parent

@@ -7,10 +7,10 @@ from types import FunctionType, SimpleNamespace
 import pytest
 
 import gossipgroups as gg
+from gossipgroups.process.stacks import describe_frames, stack_reader
 from gossipgroups.protocol.groups.rules import Join, Leave
 from gossipgroups.runtime.handle import EventLoop
 from gossipgroups.runtime.loop_watchdog import RECOVERY_INTERVAL, LoopWatchdog
-from gossipgroups.stacks import describe_frames, stack_reader
 from tests.conformance.hosts import Asyncio, Trio
 from tests.support.commands import invoke
 from tests.support.waiting import LIMIT, wait_until

@@ -79,7 +79,7 @@ def test_lack_of_threads_does_not_blame_the_handler(caplog, monkeypatch):
     with lone_coordinator() as coordinator, monkeypatch.context() as patch:
         coordinator.answer("g", "t", lambda sender, value: None)
         coordinator.join_group("g", create=True).get(LIMIT)
-        patch.setattr("gossipgroups.reactor.thread.start", fail)
+        patch.setattr("gossipgroups.process.thread.start", fail)
         replies = coordinator.ask("g", "t", timeout=LIMIT).get(LIMIT)
     assert replies.failed == {"a": "busy"}
     assert "cannot start a thread" in replies.details["a"]

@@ -10,7 +10,8 @@ import httpx2
 import pytest
 
 from gossipgroups import PLAIN, Address
-from gossipgroups.calling import AsyncGroupTransport, Clients, ServerTLS, advertised, grpc_channel, keychain
+from gossipgroups.calling import AsyncGroupTransport, Clients, ServerTLS, advertised, grpc_channel
+from gossipgroups.calling.tls import keychain
 from tests.calling.sealed import GROUP, NEW, OLD, Cluster, context_of, in_asyncio, rotate_under_load, until
 from tests.support.manual import ROOT, blocks_of
 

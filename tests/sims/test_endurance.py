@@ -6,7 +6,7 @@ import pytest
 import trio
 from click.testing import CliRunner
 
-from gossipgroups.logs import logger
+from gossipgroups.process.logs import logger
 from gossipgroups.protocol.convergence.tracker import ConvergenceTracker
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.swim import connections

@@ -15,12 +15,12 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from gossipgroups import Config, InvalidValue
-from gossipgroups.simulator.document import build, read
-from gossipgroups.simulator.figures import Delays
-from gossipgroups.simulator.naming import name_targets
-from gossipgroups.simulator.output import describe
-from gossipgroups.simulator.summary import Traffic, summarise
-from gossipgroups.simulator.views import Views
+from gossipgroups.cli.simulate.document import build, read
+from gossipgroups.cli.simulate.figures import Delays
+from gossipgroups.cli.simulate.naming import name_targets
+from gossipgroups.cli.simulate.output import describe
+from gossipgroups.cli.simulate.summary import Traffic, summarise
+from gossipgroups.cli.simulate.views import Views
 from gossipgroups.testing.latency import Uniform
 from sims import replay as replay_command
 from sims.__main__ import main

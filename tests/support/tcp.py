@@ -8,9 +8,9 @@ from contextlib import ExitStack
 import trio
 
 from gossipgroups.config import Config
+from gossipgroups.process.loop import host
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.swim.connections import Attempt, TcpEvent
-from gossipgroups.reactor.loop import host
 from gossipgroups.transport.tcp.kernel import KernelConnections, open_connections
 from gossipgroups.transport.udp.binding import open_datagrams
 from tests.support.waiting import LIMIT

@@ -12,7 +12,7 @@ import anyio
 import pytest
 import trio
 
-from gossipgroups.logs import report_error
+from gossipgroups.process.logs import report_error
 from gossipgroups.testing import Busy, Crash, Pause, Resume, Schedule, SimulatedNetwork, Start, Stop, Wait
 from tests.testing.programs import GROUP, LIBRARIES
 

@@ -5,7 +5,7 @@ The command's own table gives every time with three digits and its range, which 
 
 import click
 
-from gossipgroups.simulator.tables import Table, shown
+from gossipgroups.formatting.tables import Table, shown
 from sims.peers.report import METRICS
 from sims.peers.systems import PEERS, SUBJECT
 

@@ -19,7 +19,7 @@ import click
 
 from gossipgroups import InvalidValue
 from gossipgroups.formatting.text import counted
-from gossipgroups.parsing import parse_duration
+from gossipgroups.settings.parsing import parse_duration
 from tests.tools.searches import SEARCHES
 from tests.tools.turn import GRACE, Turn
 

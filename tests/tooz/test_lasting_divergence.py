@@ -3,7 +3,7 @@
 import pytest
 
 from gossipgroups import Config
-from gossipgroups.blocking import Request
+from gossipgroups.api.blocking import Request
 from gossipgroups.protocol.convergence.tracker import ConvergenceTracker
 from tests.support.waiting import LIMIT
 from tests.tooz.site import GROUP, Recorder

@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 from tooz import coordination
 from tooz.coordination import Hooks
 
-from gossipgroups.blocking import Request
-from gossipgroups.reactor.futures import Future
+from gossipgroups.api.blocking import Request
+from gossipgroups.process.futures import Future
 from gossipgroups.tooz import GossipDriver
 from gossipgroups.tooz.election import PREFIX, leader
 from tests.support.waiting import LIMIT, wait_until

@@ -18,8 +18,7 @@ from hypothesis import strategies as st
 
 import gossipgroups
 from gossipgroups import CoordinatorClosed
-from gossipgroups.protocol.node import Node
-from gossipgroups.reactor.loop import (
+from gossipgroups.process.loop import (
     EMPTY_SOCKET_TTL,
     MAX_STALE_TIMERS,
     Loop,
@@ -29,6 +28,7 @@ from gossipgroups.reactor.loop import (
     host,
     threadsafe_scheduler,
 )
+from gossipgroups.protocol.node import Node
 from gossipgroups.transport import turns
 from gossipgroups.transport.turns import SharedTurns, turns_of
 from gossipgroups.transport.udp.kernel import KernelDatagrams
@@ -175,8 +175,8 @@ def test_flooded_socket_does_not_starve_due_node() -> None:
 @pytest.fixture
 def long_rounds(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make every round pause for calls after each turn."""
-    monkeypatch.setattr("gossipgroups.reactor.loop.CALLS_INTERVAL", 0.0)
-    monkeypatch.setattr("gossipgroups.reactor.loop.OUTGOING_INTERVAL", 0.0)
+    monkeypatch.setattr("gossipgroups.process.loop.CALLS_INTERVAL", 0.0)
+    monkeypatch.setattr("gossipgroups.process.loop.OUTGOING_INTERVAL", 0.0)
 
 
 @pytest.mark.usefixtures("long_rounds")
@@ -439,7 +439,7 @@ def test_concurrent_shutdown_is_not_mistaken_for_lost_descriptors(monkeypatch: p
         return 0
 
     assert not ending.has_lost_descriptors
-    monkeypatch.setattr("gossipgroups.reactor.loop._inode", close_first)
+    monkeypatch.setattr("gossipgroups.process.loop._inode", close_first)
     assert not ending.has_lost_descriptors
     ending._wake_receiver.close()
     ending._selector.close()

@@ -10,8 +10,8 @@ from gossipgroups.api.callables import is_exception, is_unstarted_in_trio
 from gossipgroups.api.callbacks.awaiting import AwaitQueues
 from gossipgroups.api.callbacks.dispatcher import Dispatcher
 from gossipgroups.api.callbacks.watchdog import warn_of_unfinished_callback
-from gossipgroups.reactor.loop import call_in
-from gossipgroups.stacks import awaiting_frames
+from gossipgroups.process.loop import call_in
+from gossipgroups.process.stacks import awaiting_frames
 
 
 async def serve_in_trio(dispatcher: Dispatcher, nursery: trio.Nursery, cleanup_timeout: float) -> None:

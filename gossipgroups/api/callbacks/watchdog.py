@@ -9,8 +9,8 @@ from math import inf
 from types import FrameType
 
 from gossipgroups.api.callbacks.watches import MemberEvent, Watch
-from gossipgroups.logs import logger
-from gossipgroups.stacks import describe_frames, stack_reader
+from gossipgroups.process.logs import logger
+from gossipgroups.process.stacks import describe_frames, stack_reader
 
 PATIENCE = 10.0
 """Seconds for which events may go unhandled before a warning."""

@@ -8,7 +8,7 @@ from gossipgroups.cli.check.findings import Cause, Finding, error, note
 from gossipgroups.cli.query.votes import Witness
 from gossipgroups.errors import name_list
 from gossipgroups.formatting.waits import TWO_HOSTS_ADVICE, choose_waiting, describe_wait
-from gossipgroups.parsing import format_field
+from gossipgroups.settings.parsing import format_field
 
 
 def diagnose_jobs(witnesses: Collection[Witness]) -> Iterator[Finding]:

@@ -10,7 +10,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from gossipgroups.calling.choice import is_sealed, port_of
+from gossipgroups.calling.rules.choice import is_sealed, port_of
 from gossipgroups.cli.check.contacts import Tcp
 from gossipgroups.cli.check.findings import Cause, Finding, error, good, note
 from gossipgroups.errors import name_list

@@ -17,7 +17,7 @@ from gossipgroups.cli.check.findings import Cause, Finding, error, good, note
 from gossipgroups.cli.check.questions import ProbeKind
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.keys import PLAIN
-from gossipgroups.runtime.flapping import ADVICE as FLAPPING_ADVICE
+from gossipgroups.runtime.logs.flapping import ADVICE as FLAPPING_ADVICE
 
 MAX_DROP_AGE = 600.0
 """Dropped datagrams older than this many seconds are ignored."""

@@ -11,8 +11,8 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Any
 
+from gossipgroups.api.coordinator import Coordinator
 from gossipgroups.cli.node.output import Printer
-from gossipgroups.coordinator import Coordinator
 from gossipgroups.errors import GossipError, InvalidValue
 
 

@@ -19,7 +19,7 @@ from gossipgroups.cli.node.streams import FLUSH_TIMEOUT, STDOUT, Output
 from gossipgroups.events import Event
 from gossipgroups.formatting.events import describe
 from gossipgroups.formatting.rows import Fields, plain
-from gossipgroups.logs import logger
+from gossipgroups.process.logs import logger
 
 DRAIN_POLL_INTERVAL = 0.005
 

@@ -20,8 +20,8 @@ from select import select
 
 import trio
 
-from gossipgroups.logs import logger
-from gossipgroups.reactor import thread
+from gossipgroups.process import thread
+from gossipgroups.process.logs import logger
 
 MAX_WRITES = 65_536
 """Capacity of an output queue."""

@@ -16,9 +16,7 @@ from gossipgroups.cli.query.local import LocalNode
 from gossipgroups.cli.query.remote import Observation, exchange, read_keys
 from gossipgroups.cli.query.survey import Survey
 from gossipgroups.discovery.default_keys import LocalKey
-from gossipgroups.discovery.key_source import NO_KEYS
 from gossipgroups.discovery.names import resolve
-from gossipgroups.discovery.url import default_bind
 from gossipgroups.errors import GossipError, InvalidValue
 from gossipgroups.jobs.rules.listing import list_jobs
 from gossipgroups.protocol.ids import NodeId, Peer
@@ -28,6 +26,8 @@ from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.versions import QUORUM_PROTOCOL
 from gossipgroups.protocol.wire.messages import Absent, decode_time
 from gossipgroups.protocol.wire.seal import make_seal
+from gossipgroups.settings.key_source import NO_KEYS
+from gossipgroups.settings.url import default_bind
 from gossipgroups.transport.udp.binding import open_datagrams, wildcard_for
 
 QUERY_TIMEOUT = 1.5

@@ -8,7 +8,7 @@ from gossipgroups.api.arguments import check_integer
 from gossipgroups.errors import InvalidValue, shortened
 from gossipgroups.jobs.rules.job import MAX_SHARDS, MAX_WEIGHT, DrainTimes, Terms
 from gossipgroups.jobs.runtime.calls import Offer
-from gossipgroups.parsing import parse_duration, parse_timeout
+from gossipgroups.settings.parsing import parse_duration, parse_timeout
 
 MOVE_TIME = 300.0
 """Seconds from the end of a drain's `wait` to its default deadline."""

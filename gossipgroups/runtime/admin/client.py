@@ -13,9 +13,9 @@ from itertools import islice
 from pathlib import Path
 from typing import IO, TYPE_CHECKING
 
-from gossipgroups.clocks import monotonic
 from gossipgroups.errors import GossipError, GroupNotCreated
-from gossipgroups.green_threads import native_socket
+from gossipgroups.process.clocks import monotonic
+from gossipgroups.process.green_threads import native_socket
 from gossipgroups.runtime.admin.socket import VERSION, has_listener, list_sockets, short_path
 
 if TYPE_CHECKING:

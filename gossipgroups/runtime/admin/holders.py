@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from gossipgroups.clocks import monotonic
+from gossipgroups.process.clocks import monotonic
 from gossipgroups.runtime.admin.listeners import Listener
 
 SEARCH_SECONDS = 0.5

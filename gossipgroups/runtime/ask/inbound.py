@@ -12,9 +12,9 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol
 
+from gossipgroups.process.futures import Future
 from gossipgroups.protocol.messaging.answerer import Incoming
 from gossipgroups.protocol.wire.messages import BUSY, GONE
-from gossipgroups.reactor.futures import Future
 from gossipgroups.replies import Target
 from gossipgroups.runtime.ask.routing import NOT_OWNER, STOPPING, Envelope, Origin
 

@@ -18,7 +18,7 @@ from multiprocessing.process import BaseProcess
 from types import FrameType
 from typing import Any
 
-from gossipgroups.stacks import package_of
+from gossipgroups.process.stacks import package_of
 from gossipgroups.testing.threads.python_internals import (
     LockType,
     current_frame,

@@ -14,7 +14,7 @@ import trio
 
 from gossipgroups.api.reentrancy import watch_collections
 from gossipgroups.errors import InvalidValue
-from gossipgroups.green_threads import patcher
+from gossipgroups.process.green_threads import patcher
 from gossipgroups.testing.patches import Patches
 from gossipgroups.testing.references import replace_globals
 from gossipgroups.testing.threads.guards import guard

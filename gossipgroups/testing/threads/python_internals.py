@@ -26,7 +26,7 @@ from typing import Any
 import trio
 
 from gossipgroups.errors import InvalidValue
-from gossipgroups.stacks import package_of
+from gossipgroups.process.stacks import package_of
 
 VERSION = (3, 15)
 """The release that passes `tests/testing/test_threads.py`."""

@@ -23,8 +23,8 @@ from typing import Any
 
 import trio
 
-from gossipgroups.green_threads import Signal, new_signal
-from gossipgroups.stacks import package_of
+from gossipgroups.process.green_threads import Signal, new_signal
+from gossipgroups.process.stacks import package_of
 from gossipgroups.testing.threads import python_internals
 from gossipgroups.testing.threads.guards import (
     REFUSED_FUNCTIONS,

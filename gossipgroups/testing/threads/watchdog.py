@@ -12,7 +12,7 @@ from types import FrameType
 
 import trio
 
-from gossipgroups.logs import error_hook
+from gossipgroups.process.logs import error_hook
 from gossipgroups.testing.threads import python_internals, turns
 from gossipgroups.testing.threads.turns import NotSimulated, VirtualThread, VirtualTime, clock_offset
 

@@ -10,7 +10,7 @@ import sys
 from contextlib import suppress
 from ipaddress import ip_address
 
-from gossipgroups.green_threads import native_socket
+from gossipgroups.process.green_threads import native_socket
 from gossipgroups.protocol.ids import Address
 from gossipgroups.transport.udp.binding import prefer_stable_address
 from gossipgroups.transport.udp.interface import family

@@ -18,12 +18,12 @@ from selectors import EVENT_READ, EVENT_WRITE
 import trio
 
 from gossipgroups.config import Config
-from gossipgroups.green_threads import native_socket
-from gossipgroups.logs import logger
+from gossipgroups.process.forks import close_in_child
+from gossipgroups.process.green_threads import native_socket
+from gossipgroups.process.logs import logger
+from gossipgroups.process.loop import Loop, current_loop
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.swim.connections import Attempt, TcpEvent
-from gossipgroups.reactor.forks import close_in_child
-from gossipgroups.reactor.loop import Loop, current_loop
 from gossipgroups.transport.tcp.binding import keep_alive, open_client
 from gossipgroups.transport.tcp.proxy import connect, lacks_mark, mark
 from gossipgroups.transport.udp.interface import Datagrams, family, numeric

@@ -16,7 +16,7 @@ import sys
 from functools import cache
 from ipaddress import ip_address
 
-from gossipgroups.green_threads import native_socket
+from gossipgroups.process.green_threads import native_socket
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.swim.connections import Attempt
 from gossipgroups.transport.tcp.binding import open_client

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from ipaddress import ip_address
 
-from gossipgroups.green_threads import native_socket
+from gossipgroups.process.green_threads import native_socket
 from gossipgroups.protocol.ids import Address, pack_address
 from gossipgroups.transport.udp.interface import RECEIVE_BUFFER, Datagrams, family
 from gossipgroups.transport.udp.kernel import KernelDatagrams

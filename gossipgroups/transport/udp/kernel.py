@@ -13,9 +13,9 @@ import sys
 
 import trio
 
-from gossipgroups.clocks import monotonic
+from gossipgroups.process.clocks import monotonic
+from gossipgroups.process.forks import close_in_child
 from gossipgroups.protocol.ids import Address
-from gossipgroups.reactor.forks import close_in_child
 from gossipgroups.transport.udp.interface import MAX_BATCH, QUOTED, RECEIVE_BUFFER, numeric
 from gossipgroups.transport.udp.send_reserve import SendReserve
 

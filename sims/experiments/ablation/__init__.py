@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from gossipgroups.simulator.tables import Cell, Table
+from gossipgroups.formatting.tables import Cell, Table
 from sims.experiments.ablation.mechanisms import MECHANISMS
 from sims.experiments.ablation.stubs import check_interpreted, find_target, replaced
 from sims.experiments.experiment import Experiment, Row, Scale

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from gossipgroups.simulator.tables import Table, shown
+from gossipgroups.formatting.tables import Table, shown
 from sims.experiments import runs
 from sims.experiments.deployment.cluster import COST, DNS_LAG, SEEDS, STALL, STALL_INTERVAL, Case, Deployment
 from sims.experiments.experiment import Experiment, Row, Scale

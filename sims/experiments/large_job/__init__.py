@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from dataclasses import asdict
 from typing import TYPE_CHECKING
 
+from gossipgroups.formatting.tables import Table, shown
 from gossipgroups.formatting.text import counted
-from gossipgroups.simulator.tables import Table, shown
 from sims.experiments.deployment import KILLS, LOSS, LOST_MACHINES
 from sims.experiments.experiment import Experiment, Row, Scale
 from sims.experiments.large_job.workers import CAUSES, START_SPREAD, Case, Workers

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from gossipgroups.config import Config
-from gossipgroups.simulator.tables import Cell, Table, shown
+from gossipgroups.formatting.tables import Cell, Table, shown
 from sims.experiments.experiment import Row
 from sims.experiments.overload.run import quiet_bound, trust_bound
 from sims.measures.quantile import quantile

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 
 import click
 
+from gossipgroups.formatting.tables import Cell, Table, shown
 from gossipgroups.formatting.text import counted
-from gossipgroups.simulator.tables import Cell, Table, shown
 from sims.experiments.experiment import Experiment, Row, Scale
 from sims.experiments.rapid.scenarios import FAULTS, SPREADS, Case, run
 from sims.measures.rows import number

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from statistics import fmean
 from typing import TYPE_CHECKING
 
-from gossipgroups.simulator.tables import Cell, Table, shown
+from gossipgroups.formatting.tables import Cell, Table, shown
 from sims.experiments.experiment import Row
 from sims.measures.quantile import quantile
 from sims.measures.rows import grouped, number, numbers

@@ -10,8 +10,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from gossipgroups.config import PRESETS
+from gossipgroups.formatting.tables import Cell
 from gossipgroups.protocol.groups.rules import Join, Leave
-from gossipgroups.simulator.tables import Cell
 from sims.engine import Process, Simulation, address_of
 from sims.experiments.experiment import Row
 from sims.experiments.regions.world import REGIONS, World, soonest

@@ -13,7 +13,7 @@ from typing import Any
 import trio
 
 import gossipgroups as gg
-from gossipgroups.logs import error_hook, warning_hook
+from gossipgroups.process.logs import error_hook, warning_hook
 from gossipgroups.testing import Line
 from sims.jobs.fleet import bounds, cases
 from sims.jobs.fleet.aliases import Aliases

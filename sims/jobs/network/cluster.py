@@ -13,7 +13,7 @@ import trio
 from trio import current_time as now
 
 import gossipgroups as gg
-from gossipgroups.logs import error_hook
+from gossipgroups.process.logs import error_hook
 from sims.harness.coordinators import open_coordinators
 from sims.jobs.fleet.cases import SEEDS, Wait
 from sims.jobs.network import bounds

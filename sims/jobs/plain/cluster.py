@@ -19,7 +19,7 @@ import gossipgroups as gg
 from gossipgroups.api.base import snapshot_of
 from gossipgroups.jobs.rules.listing import claim_in
 from gossipgroups.jobs.rules.record import Claim
-from gossipgroups.logs import error_hook
+from gossipgroups.process.logs import error_hook
 from gossipgroups.testing.scheduler import Suspension, seeded_scheduler
 from sims.ageing.coordinators import age_coordinators
 from sims.harness.coordinators import Process, open_coordinators

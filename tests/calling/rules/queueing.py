@@ -4,7 +4,7 @@ import heapq
 from itertools import count
 from random import Random
 
-from gossipgroups.calling.choice import Member, Need, choose
+from gossipgroups.calling.rules.choice import Member, Need, choose
 from gossipgroups.protocol.ids import Address
 
 

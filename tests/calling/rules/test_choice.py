@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossipgroups import owner
-from gossipgroups.calling.choice import (
+from gossipgroups.calling.rules.choice import (
     APERTURE,
     DRAINING,
     Need,
@@ -20,7 +20,7 @@ from gossipgroups.calling.choice import (
     is_trusted,
     port_of,
 )
-from gossipgroups.calling.health import Attempt, Failure, Health
+from gossipgroups.calling.rules.health import Attempt, Failure, Health
 from tests.calling.rules.queueing import members_of
 
 NOW = 100.0

@@ -2,7 +2,7 @@
 
 import pytest
 
-from gossipgroups.calling.health import Health
+from gossipgroups.calling.rules.health import Health
 from tests.calling.rules.grid.figures import judge, without_known
 from tests.calling.rules.grid.rows import HELD_OUT, TUNING
 

@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from gossipgroups.calling.choice import Need, choose, find_rivals
-from gossipgroups.calling.health import (
+from gossipgroups.calling.rules.choice import Need, choose, find_rivals
+from gossipgroups.calling.rules.health import (
     CANCELLED,
     MAX_PAUSE,
     MAX_STRETCH,

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossipgroups.calling.load import MAX_LAG, TIME_CONSTANT, Load
+from gossipgroups.calling.rules.load import MAX_LAG, TIME_CONSTANT, Load
 from tests.calling.rules.queueing import latencies
 
 

@@ -7,7 +7,7 @@ If a field is renamed, keep its recorded name here.
 from dataclasses import fields, is_dataclass
 
 from gossipgroups import KeyFile, testing
-from gossipgroups.simulator.document import build, read
+from gossipgroups.cli.simulate.document import build, read
 from sims.experiments.experiment import ROWS, read_rows
 from sims.report.results import find
 from sims.schedules import load

@@ -13,7 +13,7 @@ from tempfile import TemporaryDirectory
 from hypothesis import given, settings
 
 import gossipgroups
-from gossipgroups.simulator.document import build, read
+from gossipgroups.cli.simulate.document import build, read
 from gossipgroups.testing.strategies import PATIENT, schedules
 from gossipgroups.testing.sweep import Where
 from sims import experiments

@@ -14,7 +14,7 @@ import trio
 
 import gossipgroups as gg
 from gossipgroups.api.base import snapshot_of
-from gossipgroups.logs import error_hook
+from gossipgroups.process.logs import error_hook
 from gossipgroups.testing import Crash, Step, Wait
 from gossipgroups.testing.process import current_process
 from gossipgroups.testing.recovery import forget_exited_nodes

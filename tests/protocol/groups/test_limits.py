@@ -33,7 +33,7 @@ from gossipgroups.protocol.state import State
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.wire.header import Header
 from gossipgroups.protocol.wire.messages import WHOLE, AckRequest, Acks, Rumours, Section
-from gossipgroups.runtime.node_log import LimitLog
+from gossipgroups.runtime.logs.node_log import LimitLog
 from tests.protocol.groups.floods import flood
 from tests.support.nodes import (
     NOTHING,

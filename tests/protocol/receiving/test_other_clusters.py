@@ -16,7 +16,7 @@ from gossipgroups.protocol.wire.header import unpack_header
 from gossipgroups.protocol.wire.messages import Nack, Ping, Section
 from gossipgroups.protocol.wire.outbox import Outbox
 from gossipgroups.protocol.wire.seal import ANY_CLUSTER, Seal, make_seal
-from gossipgroups.runtime.drop_log import DROP_ADVICE
+from gossipgroups.runtime.logs.drop_log import DROP_ADVICE
 
 HERE, THERE = Address("192.0.2.1", 1), Address("192.0.2.2", 7946)
 ME = NodeId(b"\xa1" * 8)

@@ -2,8 +2,8 @@
 
 from itertools import count
 
-from gossipgroups.calling.choice import Need, choose, find_rivals
-from gossipgroups.calling.health import CANCELLED, Attempt, Failure, failure_of_status
+from gossipgroups.calling.rules.choice import Need, choose, find_rivals
+from gossipgroups.calling.rules.health import CANCELLED, Attempt, Failure, failure_of_status
 from gossipgroups.ownership import encode_key
 from tests.calling.rules.grid.references import ATTEMPTS, UNSENT
 from tests.calling.rules.queueing import members_of

@@ -1,0 +1,163 @@
+"""Makes a server a member after its port opens, and ends the membership before the port closes."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager, suppress
+from typing import Any
+
+from gossipgroups.api.arguments import Name, check_group
+from gossipgroups.api.base import latest_handle_of
+from gossipgroups.api.blocking import BlockingCoordinator
+from gossipgroups.api.coordinator import Coordinator
+from gossipgroups.calling.arguments import check_coordinator
+from gossipgroups.calling.loops import TimeLimit, shielded, sleep
+from gossipgroups.calling.rules.choice import PORT, SEALED_PORT
+from gossipgroups.errors import GossipError, InvalidValue, shortened
+from gossipgroups.protocol.groups.rules import Leave, Update
+from gossipgroups.protocol.ids import check_name
+from gossipgroups.protocol.registers import encode_capabilities
+from gossipgroups.runtime.calls import Operation
+
+GRACE = 1.0
+"""Seconds for which a server keeps accepting after its leave, for the requests that are on their way."""
+START_CHECK_INTERVAL = 0.1
+DRAIN_SHARE = 0.8
+"""The share of `Config.drain_timeout` that a server's stop may use. The rest is for the program's cleanup."""
+
+Updater = Callable[[object], Operation]
+"""Gets the capabilities that a program passes to `update_capabilities`, and sends the update."""
+
+
+def default_drain_limit(coordinator: Coordinator | BlockingCoordinator) -> float:
+    """Return the seconds that a server's stop may take, so that it fits the usual grace period."""
+    return DRAIN_SHARE * latest_handle_of(coordinator).settings.config.drain_timeout
+
+
+@asynccontextmanager
+async def advertised(
+    coordinator: Coordinator | BlockingCoordinator,
+    group: Name,
+    capabilities: Any,
+    member_id: Name | None = None,
+) -> AsyncIterator[None]:
+    """Make any server a member during an `async with` block, in asyncio or trio.
+
+    Enter the block once the server listens, and stop the server after it. The exit waits until the leave has
+    converged, and one second more, even if the block was cancelled. `Clients` has an example.
+
+    Args:
+        coordinator: The coordinator of this process. If it is still starting, the entry waits for it.
+        group: The group to join, which is created if necessary.
+        capabilities: What the member publishes. Callers need a port. With a plain `"port"`, their calls are
+            not encrypted, so use the result of `ServerTLS.capabilities`. `update_capabilities` keeps the
+            port, unless it is given another.
+        member_id: The id of a hosted member, by default the coordinator's own.
+
+    Raises:
+        MemberAlreadyJoined: A running process holds the id.
+    """
+    check_coordinator(coordinator)
+    port = select_port(capabilities)
+
+    def update(new: object) -> Operation:
+        nonlocal port
+        if port and not select_port(new):
+            new = require_dict(new, group) | port
+        operation = send_update(coordinator, group, new, member_id)
+        port = select_port(new)
+        return operation
+
+    async with advertised_with(update, coordinator, group, capabilities, member_id):
+        yield
+
+
+@asynccontextmanager
+async def advertised_with(
+    update: Updater,
+    coordinator: Coordinator | BlockingCoordinator,
+    group: Name,
+    capabilities: Any,
+    member_id: Name | None,
+) -> AsyncIterator[None]:
+    """Do what `advertised` does, and pass the member's calls of `update_capabilities` to `update`."""
+    while coordinator.phase == "starting":  # with `on_ready`, until a seed answers
+        await sleep(START_CHECK_INTERVAL)
+    # Unlike `leave_group`, the end of a membership never removes another process that holds the id.
+    membership = coordinator.membership(group, capabilities, member_id=member_id)
+    has_joined = False
+    try:
+        # The member exists before its join has converged, so that the program can already update it.
+        with _taking_updates(update, coordinator, key_of(coordinator, group, member_id)):
+            async with membership:
+                has_joined = True
+                yield
+    finally:
+        if has_joined:
+            _leave_if_rejoined(coordinator, group, member_id)
+        with shielded():
+            await wait_for_callers(coordinator, group)
+
+
+def select_port(capabilities: object) -> dict[str, Any]:
+    """Return the part of the capabilities that states a port, which may be empty."""
+    if not isinstance(capabilities, dict):
+        return {}
+    return {name: capabilities[name] for name in (PORT, SEALED_PORT) if name in capabilities}
+
+
+def require_dict(capabilities: object, group: Name) -> dict[Any, Any]:
+    """Return a copy of a server's new capabilities. Raises `InvalidValue` if they cannot hold its port."""
+    if not isinstance(capabilities, dict):
+        raise InvalidValue(
+            f"cannot set the capabilities of the server of group {group!r} to {shortened(capabilities)}, "
+            "because callers need its port among them; pass a dict"
+        )
+    return dict(capabilities)
+
+
+def send_update(
+    coordinator: Coordinator | BlockingCoordinator, group: Name, capabilities: object, member_id: Name | None
+) -> Operation:
+    """Publish exactly these capabilities."""
+    update = Update(*key_of(coordinator, group, member_id), encode_capabilities(capabilities))
+    return latest_handle_of(coordinator).send(Operation(update))
+
+
+@contextmanager
+def _taking_updates(
+    update: Updater, coordinator: Coordinator | BlockingCoordinator, key: tuple[str, str]
+) -> Iterator[None]:
+    updaters = coordinator._updaters
+    updaters.setdefault(key, update)  # a duplicate, whose join will be refused, must not displace the holder
+    try:
+        yield
+    finally:
+        if updaters.get(key) is update:
+            del updaters[key]
+
+
+def key_of(
+    coordinator: Coordinator | BlockingCoordinator, group: Name, member_id: Name | None
+) -> tuple[str, str]:
+    """Return the group and the id of a server's member, as the protocol names them."""
+    member = coordinator.member_id if member_id is None else check_name("member id", member_id)
+    return check_group(group), member
+
+
+def _leave_if_rejoined(
+    coordinator: Coordinator | BlockingCoordinator, group: Name, member_id: Name | None
+) -> None:
+    """A block may pause with `leave_group` and `join_group`, and that second join must end with it too."""
+    leave = Leave(*key_of(coordinator, group, member_id), own=True)
+    with suppress(GossipError):  # the coordinator may have stopped
+        latest_handle_of(coordinator).send(Operation(leave))
+
+
+async def wait_for_callers(coordinator: Coordinator | BlockingCoordinator, group: Name) -> None:
+    """Wait until callers know of a change in the group, and their earlier requests have arrived."""
+    # The coordinator may have stopped, and a peer that does not acknowledge must not use up the grace period.
+    with suppress(GossipError, TimeoutError):
+        async with TimeLimit(max(GRACE, default_drain_limit(coordinator) - GRACE)):
+            await coordinator.settle(group)
+    await sleep(GRACE)

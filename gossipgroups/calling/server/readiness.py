@@ -1,0 +1,46 @@
+"""Makes `/ready` fail while a server stops or its lease has expired, so that a balancer sends it no work."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+from gossipgroups.api.arguments import Name
+from gossipgroups.api.base import latest_handle_of
+from gossipgroups.api.blocking import BlockingCoordinator
+from gossipgroups.runtime.handle import NodeHandle
+
+_SIGNAL = "signal"
+"""The key of the check that outlasts the servers which a signal has stopped."""
+
+
+class Readiness:
+    """One server's say in the readiness of its coordinator."""
+
+    def __init__(
+        self, coordinator: BlockingCoordinator, group: Name, is_stopping: Callable[[], bool]
+    ) -> None:
+        self._coordinator, self._group, self._is_stopping = coordinator, group, is_stopping
+        self._checks: dict[object, Callable[[], str | None]] = {}
+        """Those of the coordinator's run. A proxy for the coordinator may be unbound by the server's end."""
+
+    def begin(self) -> None:
+        """Follow a server that has started. That start also shows that the process outlived any signal."""
+        handle = latest_handle_of(self._coordinator)
+        self._checks = handle.readiness_checks
+        self._checks[self] = partial(self._explain_unreadiness, handle)
+        self._checks.pop(_SIGNAL, None)
+
+    def end(self, *, was_signalled: bool) -> None:
+        """Stop following the server. After a signal, the process is exiting, although a port may be open."""
+        if was_signalled:
+            reason = f"a signal has stopped the server of group {self._group!r}"
+            self._checks[_SIGNAL] = lambda: reason
+        self._checks.pop(self, None)
+
+    def _explain_unreadiness(self, handle: NodeHandle) -> str | None:
+        if self._is_stopping():
+            return f"the server of group {self._group!r} is stopping"
+        if handle.is_lease_expired:
+            return f"the server has left group {self._group!r} until its expired lease is renewed"
+        return None

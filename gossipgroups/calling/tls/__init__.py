@@ -1,0 +1,1 @@
+"""The certificates that prove the cluster's key, and the TLS contexts of callers and servers."""

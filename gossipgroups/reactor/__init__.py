@@ -1,1 +1,0 @@
-"""The gossip thread and its event loop."""
