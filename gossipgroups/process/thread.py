@@ -20,7 +20,6 @@ from typing import NamedTuple
 import trio
 
 from gossipgroups.process import log_queue
-from gossipgroups.process.forks import close_owned, socket_owner
 from gossipgroups.process.futures import Future
 from gossipgroups.process.green_threads import (
     NativeLocal,
@@ -33,6 +32,7 @@ from gossipgroups.process.green_threads import (
     thread_patcher,
     threading_hub,
 )
+from gossipgroups.process.inherited_sockets import close_owned, socket_owner
 from gossipgroups.process.logs import deferred_logging, logger
 from gossipgroups.process.loop import Loop, current_loop, host
 from gossipgroups.process.threading_internals import call_on_death

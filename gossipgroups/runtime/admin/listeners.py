@@ -16,7 +16,7 @@ from errno import EBADF, ENOPROTOOPT, ENOTCONN
 from itertools import count
 from typing import NamedTuple
 
-from gossipgroups.process.forks import list_own_descriptors
+from gossipgroups.process.inherited_sockets import list_own_descriptors
 
 MAX_UNUSED_RUN = 1024
 """The search ends after this many consecutive unused descriptors. The kernel assigns the lowest free one."""

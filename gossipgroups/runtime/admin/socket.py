@@ -42,8 +42,8 @@ from gossipgroups.discovery.per_user import (
     require_private,
     trusted_directory,
 )
-from gossipgroups.process.forks import close_in_child
 from gossipgroups.process.green_threads import native, native_socket
+from gossipgroups.process.inherited_sockets import close_in_child
 
 VERSION = 1
 """The version of the reply format. See `gossipgroups.runtime.admin.server`."""

@@ -18,8 +18,8 @@ from selectors import EVENT_READ, EVENT_WRITE
 import trio
 
 from gossipgroups.config import Config
-from gossipgroups.process.forks import close_in_child
 from gossipgroups.process.green_threads import native_socket
+from gossipgroups.process.inherited_sockets import close_in_child
 from gossipgroups.process.logs import logger
 from gossipgroups.process.loop import Loop, current_loop
 from gossipgroups.protocol.ids import Address

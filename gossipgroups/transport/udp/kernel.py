@@ -14,7 +14,7 @@ import sys
 import trio
 
 from gossipgroups.process.clocks import monotonic
-from gossipgroups.process.forks import close_in_child
+from gossipgroups.process.inherited_sockets import close_in_child
 from gossipgroups.protocol.ids import Address
 from gossipgroups.transport.udp.interface import MAX_BATCH, QUOTED, RECEIVE_BUFFER, numeric
 from gossipgroups.transport.udp.send_reserve import SendReserve
