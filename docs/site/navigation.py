@@ -10,7 +10,7 @@ SECTIONS = {
     "Test": "docs/testing-pytest docs/testing docs/testing-threads docs/simulation",
     "Operate": "docs/deployment docs/kubernetes docs/monitoring docs/networks docs/configuration "
     "docs/security docs/troubleshooting",
-    "Reference": "docs/api docs/api-calling docs/api-testing docs/cli docs/logs docs/process "
+    "Reference": "docs/api docs/api-calling docs/api-testing docs/cli docs/process "
     "docs/simulated-network CHANGELOG",
     "Evidence": "docs/performance docs/results",
     "Internals": "docs/internals/design docs/internals/protocol docs/internals/jobs docs/internals/attacks "

@@ -1,6 +1,6 @@
 """Structured logging: every value in a message is also an attribute of its log record.
 
-JSON formatters can therefore emit the values without parsing. docs/logs.md lists the fields.
+JSON formatters can therefore emit the values without parsing. docs/monitoring.md lists the fields.
 """
 
 from __future__ import annotations

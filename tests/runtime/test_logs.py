@@ -23,7 +23,7 @@ from gossipgroups.runtime.logs.node_log import LINES
 from gossipgroups.testing import SimulatedNetwork
 
 ROOT = Path(gossipgroups.__file__).parent
-DOCUMENT = (ROOT.parent / "docs" / "logs.md").read_text("utf-8")
+DOCUMENT = (ROOT.parent / "docs" / "monitoring.md").read_text("utf-8")
 STANDARD = {*vars(logging.makeLogRecord({})), "message", "asctime"}
 LEVELS = ("debug", "info", "warning", "error", "exception", "log")
 
@@ -44,7 +44,7 @@ def calls() -> list[tuple[str, ast.Call]]:
 
 
 def test_fields_are_documented_and_not_reserved() -> None:
-    section = DOCUMENT.split("## JSON logs")[1].split("\n## ")[0]
+    section = DOCUMENT.split("### JSON logs")[1].split("\n#")[0]
     rows = [line.split("|")[1] for line in section.splitlines() if line.startswith("| `")]
     documented = {name for row in rows for name in re.findall(r"`(\w+)`", row)}
     used = {keyword.arg for _, call in calls() for keyword in call.keywords if keyword.arg} - {"exc_info"}
