@@ -7,7 +7,7 @@ from sphinx.application import Sphinx
 SECTIONS = {
     "Start": "docs/install docs/tutorial docs/concepts docs/examples docs/comparison",
     "Build": "docs/calling docs/groups docs/jobs docs/messages docs/servers docs/tooz examples/chat/README",
-    "Test": "docs/testing-pytest docs/testing docs/testing-threads docs/simulation",
+    "Test": "docs/testing-pytest docs/testing docs/simulation",
     "Operate": "docs/deployment docs/kubernetes docs/monitoring docs/networks docs/configuration "
     "docs/security docs/troubleshooting",
     "Reference": "docs/api docs/api-calling docs/api-testing docs/cli docs/process "

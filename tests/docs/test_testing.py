@@ -9,12 +9,12 @@ import pytest
 from tests.support.manual import ROOT, blocks_of
 from tests.support.waiting import LIMIT
 
-SERVICE = ("testing.md", "test_one_member_keeps_reporting")
-WORKER = ("testing-threads.md", "test_all_workers_see_each_other")
+SERVICE = "test_one_member_keeps_reporting"
+WORKER = "test_blocking_workers_see_each_other"
 
 
-def code_of(page, test):
-    [code] = [block.code for block in blocks_of(ROOT / "docs" / page) if f"def {test}(" in block.code]
+def code_of(test):
+    [code] = [block.code for block in blocks_of(ROOT / "docs" / "testing.md") if f"def {test}(" in block.code]
     return code
 
 
@@ -29,28 +29,28 @@ def run(script, folder):
     )
 
 
-@pytest.mark.parametrize(("page", "test"), [SERVICE, WORKER])
-def test_sample_passes(tmp_path, page, test):
-    code = re.sub(r"max_examples=\d+", "max_examples=4, derandomize=True", code_of(page, test))
+@pytest.mark.parametrize("test", [SERVICE, WORKER])
+def test_sample_passes(tmp_path, test):
+    code = re.sub(r"max_examples=\d+", "max_examples=4, derandomize=True", code_of(test))
     result = run(f"{code}\n{test}()", tmp_path)
     assert result.returncode == 0, result.stderr
 
 
 @pytest.mark.parametrize(
-    ("page", "test", "correct", "broken"),
+    ("test", "correct", "broken"),
     [
         pytest.param(
-            *SERVICE,
+            SERVICE,
             "report(coordinator.member_id))",
             "report(coordinator.member_id), key=coordinator.member_id)",
             id="every member runs the job",
         ),
-        pytest.param(*SERVICE, '"http://agents/status"', '"http://agents/missing"', id="calls fail"),
-        pytest.param(*WORKER, "time.sleep(1)", "time.sleep(1000)", id="the view is outdated"),
+        pytest.param(SERVICE, '"http://agents/status"', '"http://agents/missing"', id="calls fail"),
+        pytest.param(WORKER, "time.sleep(1)", "time.sleep(1000)", id="the view is outdated"),
     ],
 )
-def test_sample_finds_a_bug(tmp_path, page, test, correct, broken):
-    code = code_of(page, test)
+def test_sample_finds_a_bug(tmp_path, test, correct, broken):
+    code = code_of(test)
     assert correct in code
     play = f"{test}.hypothesis.inner_test(Schedule(('alpha', 'beta', 'gamma'), (Crash('alpha'),)))"
     script = f"from gossipgroups.testing import Crash, Schedule\n{code.replace(correct, broken)}\n{play}"

@@ -1,1 +1,1 @@
-"""Runs blocking programs in virtual time. See `docs/testing-threads.md`."""
+"""Runs blocking programs in virtual time. See docs/testing.md#simulated-threads."""
