@@ -22,7 +22,8 @@ from typing import Any
 
 import trio
 
-from sims.peers.adapters import DELIVERED, JOINED, LEFT
+from gossipgroups import Key
+from sims.peers.adapters import DELIVERED, JOINED, KEY_VARIABLE, LEFT
 from sims.peers.hosts import Host, Links, open_hosts
 from sims.peers.systems import SUBJECT, System
 from sims.peers.worker import BATCHING, EXEC, FORK
@@ -90,7 +91,8 @@ class Cluster:
         self.members: list[Member] = []
         self._vacant = list(hosts)
         self._limit = limit
-        self._environment = {**os.environ, "TMPDIR": folder, "XDG_RUNTIME_DIR": folder}
+        key = Key.generate(os.urandom).text
+        self._environment = {**os.environ, "TMPDIR": folder, "XDG_RUNTIME_DIR": folder, KEY_VARIABLE: key}
         self._nursery = nursery
         self._ledger = _Ledger()
         self._numbers = count()

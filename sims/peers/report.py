@@ -109,7 +109,7 @@ class Report:
         if self.options.links.has_relay:
             network += f", {1e3 * self.options.round_trip:g} ms apart with {self.options.loss:.0%} loss"
         versions = ", ".join(f"{system.name} {system.version}" for system in self.systems)
-        title = f"{versions}: {self.options.nodes} processes each, {network}"
+        title = f"{versions}: {self.options.nodes} processes each, with keys, {network}"
         return Table(title, columns, tuple(rows), " ".join(self._notes(bool(peers))))
 
     def as_object(self) -> dict[str, Any]:

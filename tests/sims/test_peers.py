@@ -18,8 +18,10 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from gossipgroups import Key
 from sims.peers import usage
 from sims.peers.__main__ import main
+from sims.peers.adapters import KEY_VARIABLE
 from sims.peers.cluster import open_cluster
 from sims.peers.hosts import Links
 from sims.peers.phases import Options
@@ -27,6 +29,7 @@ from sims.peers.report import Report, pool
 from sims.peers.systems import PEERS, SUBJECT, System, find
 from sims.peers.versions import UnusableVersion, open_versions
 from sims.peers.worker import EXEC, FORK
+from sims.processes.cluster import WorkerFailed
 from sims.processes.namespaces import unavailable_reason
 
 ROOT = Path(__file__).parents[2]
@@ -221,11 +224,27 @@ def test_every_phase_produces_a_row() -> None:
     assert None not in values.values()
 
 
+def _skip_if_missing(system: str) -> None:
+    if not (shutil.which(system) if system == "serf" else find_spec(system)):
+        pytest.skip(f"{system} is not installed")
+
+
+@pytest.mark.long
+@pytest.mark.harness
+@pytest.mark.parametrize("system", [SUBJECT, *PEERS])
+async def test_node_with_another_key_cannot_join(system) -> None:
+    _skip_if_missing(system)
+    async with open_cluster(System(system, ""), 2, 60.0, Links(isolated=False)) as cluster:
+        await cluster.stop()
+        cluster._environment[KEY_VARIABLE] = Key.generate(os.urandom).text
+        with pytest.raises(WorkerFailed, match="join failed"):
+            await cluster.replace()
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("peer", PEERS)
 async def test_peer_reports_broadcasts_leaves_and_joins(peer) -> None:
-    if not (shutil.which(peer) if peer == "serf" else find_spec(peer)):
-        pytest.skip(f"{peer} is not installed")
+    _skip_if_missing(peer)
     async with open_cluster(System(peer, ""), 2, 60.0, Links(isolated=False)) as cluster:
         assert await cluster.broadcast() < inf
         assert await cluster.stop() < inf

@@ -10,10 +10,12 @@ Report = Callable[[str, str], None]
 JOINED, LEFT = "joined", "left"
 """`LEFT` covers both graceful leaves and failures."""
 DELIVERED = "delivered"
+KEY_VARIABLE = "PEERS_KEY"
+"""The environment variable with the cluster's key. All three systems take 32 bytes in base64."""
 
 
 class Adapter(Protocol):
-    """One node, with LAN defaults and no encryption. The worker can call any method by name."""
+    """One node, with LAN defaults and encryption. The worker can call any method by name."""
 
     pid: int
     """The process that runs the protocol."""

@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from gossipgroups import get_coordinator
-from sims.peers.adapters import DELIVERED, JOINED, LEFT, Report
+from sims.peers.adapters import DELIVERED, JOINED, KEY_VARIABLE, LEFT, Report
 
 GROUP = "workers"
 SEED_INTERVAL = 0.05
@@ -24,7 +24,7 @@ class Node:
     def __init__(self, name: str, address: str, report: Report) -> None:
         self.pid = os.getpid()
         self._name = name
-        self._url = f"gossip:///peers?bind={address}&keys=plain"  # like the other libraries
+        self._url = f"gossip:///peers?bind={address}&keys=env:{KEY_VARIABLE}"
         self._report = report
         self._address = address
         self._seeds: list[str] = []
@@ -32,7 +32,7 @@ class Node:
 
     def warm_up(self) -> None:
         """Do the lazy imports, because the peers' nodes already run when `join` is timed."""
-        with get_coordinator("gossip://?keys=plain", self._name, seeds=()):
+        with get_coordinator(f"gossip://?keys=env:{KEY_VARIABLE}", self._name, seeds=()):
             pass
 
     def join(self, seeds: list[str]) -> None:

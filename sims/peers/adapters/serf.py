@@ -7,6 +7,7 @@ them a second later, because the agent coalesces events. User events are sent wi
 from __future__ import annotations
 
 import json
+import os
 import re
 import socket
 import subprocess
@@ -20,7 +21,7 @@ from typing import Any
 
 import msgpack
 
-from sims.peers.adapters import DELIVERED, JOINED, LEFT, Report
+from sims.peers.adapters import DELIVERED, JOINED, KEY_VARIABLE, LEFT, Report
 from sims.peers.ports import free_port
 
 CHANGE = re.compile(r"serf: EventMember(?P<kind>Join|Leave|Failed): (?P<name>\S+)")
@@ -35,7 +36,13 @@ class Node:
         self._report = report
         self._sequence = count()
         port, secret = free_port(), token_hex(16)
-        settings = {"node_name": name, "bind": address, "rpc_addr": f"127.0.0.1:{port}", "rpc_auth": secret}
+        settings = {
+            "node_name": name,
+            "bind": address,
+            "encrypt_key": os.environ[KEY_VARIABLE],
+            "rpc_addr": f"127.0.0.1:{port}",
+            "rpc_auth": secret,
+        }
         with tempfile.NamedTemporaryFile("w", suffix=".json") as file:
             json.dump(settings, file)
             file.flush()
