@@ -12,7 +12,7 @@ SECTIONS = {
     "docs/security docs/troubleshooting",
     "Reference": "docs/api docs/api-calling docs/api-testing docs/cli docs/process "
     "docs/simulated-network CHANGELOG",
-    "Evidence": "docs/performance docs/results",
+    "Evidence": "docs/results",
     "Internals": "docs/internals/design docs/internals/protocol docs/internals/jobs docs/internals/attacks "
     "docs/internals/simulation docs/internals/histories CONTRIBUTING SECURITY",
 }
