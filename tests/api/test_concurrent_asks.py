@@ -8,6 +8,7 @@ import pytest
 import trio
 
 import gossipgroups as gg
+from gossipgroups.protocol.messaging.link import SHARED_SLOTS
 from gossipgroups.testing import Constant, Line, SimulatedNetwork
 
 pytestmark = pytest.mark.long
@@ -111,6 +112,25 @@ async def test_one_call_reaches_hundreds_of_hosted_members(autojump_clock):
         await trio.sleep(10)
         replies = await fleet.asker.ask("hosted", "t", 1)
         assert (len(replies.values), replies.failed) == (400, {})
+
+
+@pytest.mark.parametrize("work", [0.5, 2.0])
+async def test_surplus_for_a_slow_handler_is_refused_instead_of_started_too_late(autojump_clock, work):
+    async with open_fleet(work=work) as fleet:
+        async with trio.open_nursery() as nursery:
+            for _ in range(1000):
+                nursery.start_soon(fleet.ask, 0, 5)
+        assert set(fleet.outcomes) == {"answered", "busy"}
+        assert len(fleet.handled) == fleet.outcomes["answered"] >= SHARED_SLOTS * (4 // work)
+
+
+async def test_request_that_was_never_sent_says_why(autojump_clock):
+    async with open_fleet(work=60) as fleet, trio.open_nursery() as nursery:
+        nursery.start_soon(fleet.burst, 100)
+        await trio.sleep(1)
+        replies = await fleet.asker.ask("g", "t", [0], timeout=1)
+        assert replies.failed == {"h0": "busy"}
+        assert "too many requests are waiting" in replies.details["h0"]
 
 
 @pytest.mark.parametrize("seed", range(3))

@@ -5,12 +5,8 @@ from __future__ import annotations
 from collections.abc import Hashable, Sequence
 from dataclasses import dataclass, field
 from hashlib import blake2b
-from typing import TYPE_CHECKING
 
 from gossipgroups.protocol.ids import NodeId, decode_name, encode_name
-
-if TYPE_CHECKING:
-    from gossipgroups.protocol.messaging.link import MemberAsk
 
 
 def hosted_topic(topic: str, member: str) -> str:
@@ -45,7 +41,8 @@ class GroupAsk:
     """The text that came with a failure."""
     sent: set[str] = field(default_factory=set)
     """The handlers of all other members have not run."""
-    pending: dict[str, MemberAsk] = field(default_factory=dict)
+    pending: dict[str, None] = field(default_factory=dict)
+    """The members without an outcome, in order."""
     is_finished: bool = False
     is_crowded_out: bool = False
     """Whether it was queued behind more requests than its link has slots."""

@@ -55,9 +55,10 @@ class MemberAsk:
     due: float
     number: int = 0
     slot: int = 0
+    first_sent_at: float | None = None
+    """Forgotten after a stall of this node, which would otherwise make the handler look slow."""
     reply_size: int = 0
     """The size of its reply, once the recipient holds that ready to be fetched."""
-    ready_at: float = 0.0
     is_lost: bool = False
     """Whether its latest `Ask` has timed out. The answer to that may still arrive."""
 
@@ -139,8 +140,8 @@ class Link:
     retries: int = 0
     """Retransmission timeouts since the last answer."""
     round_trip: float = 0.0
-    fetch_time: float = 0.0
-    """How long the latest fetched reply took after its `READY`."""
+    durations: dict[Hashable, float] = field(default_factory=dict)
+    """For each handler, the seconds from sending its latest answered request until the reply."""
     has_unlisted_key: bool = False
     """Whether it has answered the last `Ask` although its register says that it is cut off."""
 

@@ -406,7 +406,8 @@ async def test_request_holds_its_key_if_the_shard_opens_during_the_lookup(autoju
     assert [grant.key for grant in found[-1]] == [None, FIRST]
 
 
-async def test_requests_that_expire_during_a_pause_do_not_blame_the_queue(autojump_clock):
+async def test_requests_that_expire_during_a_pause_do_not_blame_the_queue(autojump_clock, monkeypatch):
+    monkeypatch.setattr("gossipgroups.protocol.messaging.congestion.INITIAL_WINDOW", 0)
     async with open_service() as service:
         service.client = (await service.start("old")).coordinator
         for _ in range(4):
@@ -428,6 +429,18 @@ async def test_request_behind_a_full_link_blames_the_queue(autojump_clock):
         await trio.sleep(0.1)
         error, _ = await service.ask(FIRST, timeout=0.5)
     assert "too many requests" in error.detail
+
+
+@pytest.mark.long
+async def test_surplus_for_a_slow_owner_is_refused_instead_of_started_too_late(autojump_clock):
+    async with open_service() as service:
+        await service.start("old", concurrency=64)
+        for _ in range(400):
+            service.send(FIRST, [2], timeout=5)
+        await trio.sleep(6)
+    failures = [outcome for outcome in service.outcomes if isinstance(outcome, Exception)]
+    assert 0 < len(failures) <= 300
+    assert {(error.outcome, error.may_have_run) for error in failures} == {("busy", False)}
 
 
 async def test_refusal_of_a_stopping_owner_says_once_that_nothing_ran(autojump_clock):
