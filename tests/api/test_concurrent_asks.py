@@ -9,7 +9,7 @@ import trio
 
 import gossipgroups as gg
 from gossipgroups.protocol.messaging.link import SHARED_SLOTS
-from gossipgroups.testing import Constant, Line, SimulatedNetwork
+from gossipgroups.testing import Constant, Line, SimulatedNetwork, Uniform
 
 pytestmark = pytest.mark.long
 
@@ -112,6 +112,18 @@ async def test_one_call_reaches_hundreds_of_hosted_members(autojump_clock):
         await trio.sleep(10)
         replies = await fleet.asker.ask("hosted", "t", 1)
         assert (len(replies.values), replies.failed) == (400, {})
+
+
+@pytest.mark.parametrize("size", [200, LARGE])
+@pytest.mark.parametrize("latency", [Constant(0.06), Uniform(0.01, 0.16)], ids=["longer route", "jitter"])
+async def test_delay_from_elsewhere_does_not_hold_up_steady_requests(autojump_clock, latency, size):
+    async with open_fleet(work=0.2, reply_size=size) as fleet, trio.open_nursery() as nursery:
+        for number in range(200):
+            if number == 10:
+                fleet.network.ingress["asker"] = Line(latency=latency)
+            nursery.start_soon(fleet.ask, 0, 2)
+            await trio.sleep(0.1)
+    fleet.check_all_answered_once()
 
 
 @pytest.mark.parametrize("work", [0.5, 2.0])

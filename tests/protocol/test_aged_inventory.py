@@ -159,6 +159,7 @@ EXEMPT = {
         connections.MAX_BACKOFF connectivity.MAX_SILENCE_FRACTION order.MAX_RATE routing.MAX_RETRY_DELAY
         routing.MAX_REPEAT_DELAY joining.MAX_REMINDER runner.MAX_JOIN_EXTENSION lease.MAX_SILENT_SHARE
         congestion.INITIAL_WINDOW congestion.MAX_DELAY_SHARE congestion.MAX_ROUND_TRIP
+        congestion.SMALLEST_WINDOW
     """,
     "It bounds the steps of one start, stop, round or query": """
         catch_up.MAX_CATCH_UP_ROUNDS download.MAX_SOURCES greetings.MAX_ASKED_SEEDS seed_wait.MAX_HOPS

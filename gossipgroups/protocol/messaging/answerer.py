@@ -19,6 +19,7 @@ from gossipgroups.protocol.wire.messages import (
     ANSWERED,
     ERROR,
     EXPIRED,
+    MAX_MESSAGE,
     OUTCOMES,
     READY,
     SLOTS,
@@ -119,7 +120,9 @@ class Answerer:
     def _unasked_answer(self, request: Incoming) -> Answer:
         """Return the answer itself, or `READY` if its sender must fetch it. See `asker.py`."""
         answer, sender = request.answer, request.peer.node_id
-        if len(answer.value) <= SMALL_REPLY or answer.slot == 0 or sender == self._state.me:
+        # Senders use the lowest free slots, so replies of one size together stay within `MAX_MESSAGE`.
+        allowance = max(MAX_MESSAGE // (answer.slot + 1), SMALL_REPLY)
+        if len(answer.value) <= allowance or sender == self._state.me:
             return answer
         if answer.status not in (ANSWERED, ERROR):  # a refusal is short, and lets its sender try another node
             return answer

@@ -9,7 +9,7 @@ A window follows TCP's slow start and AIMD (RFC 5681), with two differences:
 - **Delay counts as congestion,** as in LEDBAT (RFC 6817), because a queue that overflows has already delayed
   the probes behind it. The queueing delay is the RTT beyond the lowest one seen. Only a pause resets
   that minimum, because a standing queue would otherwise become part of it, again and again.
-- **All recipients share one initial window,** because one call can start sending to all nodes at once.
+- **All recipients share the initial window and the smallest,** because one call can ask all nodes at once.
 """
 
 from __future__ import annotations
@@ -20,6 +20,8 @@ from gossipgroups.protocol.wire.outbox import ROOM
 
 INITIAL_WINDOW = 4 * ROOM
 """As in RFC 3390. A link of 1 Mbit/s carries this in under half of the shortest ack timeout on a LAN."""
+SMALLEST_WINDOW = 2 * ROOM
+"""Delay or loss that persists at this size is due to jitter, a longer route or other traffic."""
 MAX_DELAY_SHARE = 0.5
 """The queueing delay that is tolerated, as a share of the shortest ack timeout, or of a longer RTT."""
 MAX_ROUND_TRIP = 1.5
@@ -56,10 +58,10 @@ class Window:
             is_slow_start = self._shrunk_at == -inf
             self.size += cost if is_slow_start else cost * ROOM / max(self.size, ROOM)
 
-    def shrink(self, sent_at: float, now: float) -> None:
+    def shrink(self, sent_at: float, smallest: float, now: float) -> None:
         """Halve, at most once per round trip, because bytes from `sent_at` were delayed or lost."""
         if sent_at >= self._shrunk_at:
-            self.size, self._shrunk_at = self.size / 2, now
+            self.size, self._shrunk_at = max(self.size / 2, smallest), now
 
 
 class Path:
@@ -105,11 +107,11 @@ class Path:
         """Record the RTT of a first transmission. The answer to a repeat may belong to an earlier one."""
         self._lowest_round_trip = min(self._lowest_round_trip, seconds)
 
-    def on_congestion(self, sent_at: float, now: float) -> None:
+    def on_congestion(self, sent_at: float, recipients: int, now: float) -> None:
         """Shrink both windows, because an exchange from `sent_at` was delayed or lost in either direction."""
         self._used_at = now
-        self.requests.shrink(sent_at, now)
-        self.replies.shrink(sent_at, now)
+        self.requests.shrink(sent_at, SMALLEST_WINDOW / recipients, now)
+        self.replies.shrink(sent_at, SMALLEST_WINDOW / recipients, now)
 
     def is_delayed(self, seconds: float) -> bool:
         """Return whether an exchange that took this long must have waited in a queue."""

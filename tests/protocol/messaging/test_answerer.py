@@ -67,14 +67,16 @@ def test_requests_are_served_in_any_order():
 @pytest.mark.parametrize(
     ("slot", "size", "version", "is_withheld"),
     [
-        (1, SMALL_REPLY + 1, PROTOCOL, True),
-        (1, SMALL_REPLY, PROTOCOL, False),
+        (SLOTS - 1, SMALL_REPLY + 1, PROTOCOL, True),
+        (SLOTS - 1, SMALL_REPLY, PROTOCOL, False),
+        (3, MAX_MESSAGE // 4 + 1, PROTOCOL, True),
+        (3, MAX_MESSAGE // 4, PROTOCOL, False),
         (0, MAX_MESSAGE, PROTOCOL, False),
         (1, MAX_MESSAGE, OLDEST_PROTOCOL, False),
     ],
-    ids=["large", "small", "first slot", "asker that cannot fetch"],
+    ids=["large", "small", "above its share", "its share", "first slot", "asker that cannot fetch"],
 )
-def test_large_reply_beyond_the_first_slot_waits_to_be_fetched(slot, size, version, is_withheld):
+def test_reply_that_is_too_large_for_its_slot_waits_to_be_fetched(slot, size, version, is_withheld):
     rig = Rig(version=version)
     rig.receive(1, an_ask(1, slot))
     (request,) = rig.messenger.take_incoming()
@@ -90,8 +92,8 @@ def test_refusal_is_never_withheld():
     rig = Rig()
     rig.receive(1, an_ask(1, slot=1))
     (request,) = rig.messenger.take_incoming()
-    rig.messenger.reply(request, BUSY, bytes(2 * SMALL_REPLY))
-    assert rig.step() == [(1, Answer(1, 1, BUSY, bytes(2 * SMALL_REPLY)))]
+    rig.messenger.reply(request, BUSY, bytes(MAX_MESSAGE))
+    assert rig.step() == [(1, Answer(1, 1, BUSY, bytes(MAX_MESSAGE)))]
 
 
 def test_fetch_of_an_unknown_request_calls_no_handler():
