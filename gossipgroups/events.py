@@ -154,6 +154,10 @@ class Reconnected(NodeEvent):
 
 @dataclass(frozen=True, slots=True)
 class EventsLost(Event):
-    """A stream's reader was too slow: `count` events were dropped here. Resynchronise with `get_members`."""
+    """A stream's reader was too slow: `count` events were dropped here.
+
+    To lose fewer, read faster or pass a larger `buffer` to `events`. To keep a table of members, use
+    `watch_group` or `views`, which catch up by themselves.
+    """
 
     count: int
