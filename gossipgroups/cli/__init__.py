@@ -9,6 +9,7 @@ import signal
 import sys
 
 from gossipgroups.cli.signals import reset_signals
+from gossipgroups.extras import describe_missing
 
 EXTRA = ("click", "rich")
 """Packages installed by the `cli` extra."""
@@ -27,9 +28,5 @@ def main() -> None:
         missing = (error.name or "").partition(".")[0]
         if missing not in EXTRA:
             raise
-        print(
-            f"the command line requires {missing}; in a gossipgroups checkout, "
-            "install it with: pip install '.[cli]'",
-            file=sys.stderr,
-        )
+        print(describe_missing("the command line", missing, "cli"), file=sys.stderr)
         sys.exit(2)

@@ -49,6 +49,7 @@ from gossipgroups.cli.query.watch import watch_nodes
 from gossipgroups.cli.running import INTERRUPTED, reported_errors, run_async, usage_errors
 from gossipgroups.cli.simulate_command import simulate
 from gossipgroups.errors import without_password
+from gossipgroups.extras import describe_missing
 from gossipgroups.protocol.keys import looks_like_key
 from gossipgroups.settings.environment import default_member_id
 from gossipgroups.settings.key_source import LITERAL_KEY_ERROR
@@ -106,12 +107,10 @@ def gossipgroups() -> None:
 def _check_web(context: click.Context, option: click.Parameter, http: str | None) -> str | None:
     if http is not None:
         try:
-            import gossipgroups.web  # noqa: F401, PLC0415
+            import gossipgroups.web.server  # noqa: F401, PLC0415
         except ModuleNotFoundError as error:
-            raise click.UsageError(
-                f"--http requires {error.name}; in a gossipgroups checkout, "
-                "install it with: pip install '.[web]'"
-            ) from None
+            package = (error.name or "").partition(".")[0]
+            raise click.UsageError(describe_missing("--http", package, "web")) from None
     return http
 
 

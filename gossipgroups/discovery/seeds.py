@@ -25,6 +25,7 @@ from gossipgroups.discovery.names import (
 from gossipgroups.discovery.neighbours import Neighbours, check_mdns
 from gossipgroups.discovery.service_records import look_up_service
 from gossipgroups.errors import GossipError, InvalidValue
+from gossipgroups.extras import describe_missing
 from gossipgroups.process.error_boundary import ErrorBoundary
 from gossipgroups.process.logs import discovery_logger as logger
 from gossipgroups.protocol.backoff import backoff
@@ -351,8 +352,5 @@ def check_seeds(seeds: object) -> tuple[str, ...]:
     for service in filter(is_service, checked):
         library = "zeroconf" if is_local(service) else "dns"  # its extra has the same name
         if importlib.util.find_spec(library) is None:
-            raise InvalidValue(
-                f"seed {service!r} requires an optional dependency; run pip install '.[{library}]' in a "
-                "gossipgroups checkout"
-            )
+            raise InvalidValue(describe_missing(f"seed {service!r}", f"the module {library}", library))
     return checked

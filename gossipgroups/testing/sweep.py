@@ -31,6 +31,8 @@ from rich.progress import (
     TimeRemainingColumn,
 )
 
+from gossipgroups.extras import describe_missing
+
 AHEAD = 4
 """Cases submitted in advance per worker."""
 DASK_WORKERS = 256
@@ -174,9 +176,7 @@ def _dask_executor(address: str) -> Iterator[Executor]:
     try:
         from distributed import Client  # noqa: PLC0415  (optional dependency)
     except ImportError:
-        raise click.ClickException(
-            "--dask requires the Dask client; run pip install '.[dask]' in a gossipgroups checkout"
-        ) from None
+        raise click.ClickException(describe_missing("--dask", "distributed", "dask")) from None
     parts = urlsplit(address)
     if not re.fullmatch("[a-z]+", parts.scheme) or _port(parts) is None:
         # Fail fast: the client would retry for a long time, then warn when it is garbage-collected.

@@ -6,6 +6,9 @@ election.
 
 from __future__ import annotations
 
-from gossipgroups.tooz.driver import GossipDriver
+from gossipgroups.extras import requiring_extra
+
+with requiring_extra(__name__, "tooz"):
+    from gossipgroups.tooz.driver import GossipDriver
 
 __all__ = ["GossipDriver"]

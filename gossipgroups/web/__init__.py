@@ -4,7 +4,10 @@
 `gossipgroups node --http`.
 """
 
-from gossipgroups.web.app import make_app
-from gossipgroups.web.metrics import CoordinatorCollector
+from gossipgroups.extras import requiring_extra
+
+with requiring_extra(__name__, "web"):
+    from gossipgroups.web.app import make_app
+    from gossipgroups.web.metrics import CoordinatorCollector
 
 __all__ = ["CoordinatorCollector", "make_app"]

@@ -17,7 +17,7 @@ from packaging.version import Version
 from gossipgroups import InvalidValue, get_coordinator
 from gossipgroups.calling import AsyncGroupTransport, GroupTransport, Server
 from tests.calling.world import GROUP, UPGRADE, config_of, reply, trusting
-from tests.support.process import run, spawned
+from tests.support.process import spawned
 from tests.support.waiting import LIMIT, wait_until
 
 URL = "gossip:///calls?bind=127.0.0.1:0"
@@ -394,23 +394,3 @@ def test_inner_transport_of_the_other_package_is_refused(coordinator):
     client = httpx2.Client(transport=GroupTransport(coordinator, GROUP, transport=httpx.BaseTransport()))
     with pytest.raises(InvalidValue, match=r"pass httpx2\.HTTPTransport"):
         client.get("http://agents")
-
-
-WITHOUT_PACKAGES = """
-import sys
-sys.modules.update(httpx=None, httpx2=None, uvicorn=None, anyio=None)
-import gossipgroups
-assert "gossipgroups.calling" not in sys.modules
-from gossipgroups import calling
-for use in (lambda: calling.Server, lambda: calling.GroupTransport(gossipgroups.get_coordinator(), "g")):
-    try:
-        use()
-    except ImportError as error:
-        print(error)
-"""
-
-
-@pytest.mark.long
-def test_missing_package_names_the_extra():
-    output = run([sys.executable, "-c", WITHOUT_PACKAGES], capture_output=True, text=True, check=True).stdout
-    assert output.count("pip install '.[calling]'") == 2

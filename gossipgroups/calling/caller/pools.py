@@ -14,6 +14,7 @@ from typing import Any
 
 from gossipgroups.calling.rules.choice import Member
 from gossipgroups.errors import InvalidValue
+from gossipgroups.extras import describe_missing
 
 PACKAGES = ("httpx2", "httpx")
 POOL_COUNT = 8
@@ -29,11 +30,7 @@ With only a few probes, a series of short outages could swallow them all.
 def check_installed(user: str) -> None:
     """Raise `ModuleNotFoundError` unless httpx or httpx2 is installed."""
     if not any(sys.modules.get(package) or find_spec(package) for package in PACKAGES):
-        raise ModuleNotFoundError(
-            f"{user} requires httpx2 or httpx; install gossipgroups with the extra 'calling', "
-            "in a checkout with: pip install '.[calling]'",
-            name="httpx2",
-        )
+        raise ModuleNotFoundError(describe_missing(user, "httpx2 or httpx", "calling"), name="httpx2")
 
 
 @cache
