@@ -61,7 +61,7 @@ def test_checklist_commands_form_an_encrypted_cluster(tmp_path, monkeypatch):
     seed_address = f"127.0.0.1:{free_port()}"
     local = {
         "/etc/shop/gossip.keys": str(tmp_path / "gossip.keys"),
-        "seed-1,seed-2,seed-3": seed_address,
+        "host-1,host-2,host-3": seed_address,
         "0.0.0.0:7946": seed_address,
     }
 

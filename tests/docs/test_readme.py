@@ -17,7 +17,7 @@ from tests.support.waiting import LIMIT, wait_until
 pytestmark = pytest.mark.usefixtures("own_runtime_directory")
 
 README = blocks_of(ROOT / "README.md")
-PROGRAM, _, SHARDS = [block.code for block in README if block.language == "python"]
+PROGRAM, _, SINGLE_JOB, SHARDS = [block.code for block in README if block.language == "python"]
 
 
 def sessions_of(blocks):
@@ -70,9 +70,25 @@ def test_two_workers_print_what_the_readme_shows(tmp_path):
                 wait_for_lines(alice_lines, shown)
 
 
+def save_worker_with(job, folder):
+    program = PROGRAM.replace("        await coordinator.wait_stopped()", indent(job, 8 * " "))
+    (folder / "worker.py").write_text(program, encoding="utf-8")
+
+
+def test_second_worker_takes_the_single_job_over(tmp_path):
+    save_worker_with(SINGLE_JOB, tmp_path)
+    (alice_command, _), (bob_command, bob_shown) = sessions_of(README)
+
+    with terminal(alice_command, tmp_path) as (alice, alice_lines):
+        wait_until(lambda: "scheduling" in alice_lines(), alice_lines)
+        with terminal(bob_command, tmp_path) as (_, bob_lines):
+            wait_for_lines(bob_lines, bob_shown)
+            alice.kill()
+            wait_until(lambda: "scheduling" in bob_lines(), bob_lines)
+
+
 def test_two_workers_share_the_shards_as_the_command_line_page_shows(tmp_path):
-    program = PROGRAM.replace("        await coordinator.wait_stopped()", indent(SHARDS, 8 * " "))
-    (tmp_path / "worker.py").write_text(program, encoding="utf-8")
+    save_worker_with(SHARDS, tmp_path)
     (alice_command, _), (bob_command, _) = sessions_of(README)
     queries = sessions_of(blocks_of(ROOT / "docs" / "cli.md"))
     assert queries
