@@ -121,7 +121,7 @@ class KeyFile:
             target = self.path.resolve()
             descriptor, temp_path = tempfile.mkstemp(prefix=f".{target.name}.", dir=target.parent)
             try:
-                with open(descriptor, "w", encoding="ascii") as file:
+                with open(descriptor, "w", encoding="utf-8") as file:
                     if not new and target.exists() and hasattr(os, "fchown"):  # not on Windows
                         # Other users may run coordinators that read this file.
                         existing = target.stat()
