@@ -41,20 +41,23 @@ from gossipgroups.protocol.swim.holder_checks import HolderChecks
 from gossipgroups.protocol.wire.messages import ROOT, Scope
 
 
-class Applied(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class Applied:
     """The operation was accepted and applied to the local state."""
 
     number: int
 
 
-class Done(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class Done:
     """The operation's changes were reported. `converged` is false if a deadline expired first."""
 
     number: int
     converged: bool
 
 
-class Refused(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class Refused:
     """The operation failed without effect, or a join lost its member id to another node."""
 
     number: int
