@@ -70,7 +70,18 @@ BREAKS: tuple[Break, ...] = (
     ),
     Break(
         step="To keep the earlier behaviour, in which each side of a partition runs every job, set",
-        samples=("tests/docs/test_nightly.py::test_two_owners_in_a_partition_run_a_night_once",),
+        samples=(
+            "tests/docs/test_chat.py::test_commands_print_what_the_page_shows",
+            "tests/docs/test_nightly.py::test_two_owners_in_a_partition_run_a_night_once",
+        ),
+    ),
+    Break(
+        step="Lengthen the outage in a test that expects `ask` to skip a member",
+        samples=(
+            "tests/docs/test_deployment.py"
+            "::test_checklist_url_survives_an_outage_that_evicts_by_default[without1-10-True]",
+            "tests/docs/test_messages.py::test_cache_is_stale_if_it_is_cleared_less_often",
+        ),
     ),
 )
 
