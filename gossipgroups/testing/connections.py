@@ -114,7 +114,7 @@ class Tcp:
 
 
 class SimulatedConnections:
-    """The connections of one process. See `gossipgroups.transport.tcp.interface.Connections`."""
+    """The connections of one process. See `gossipgroups.transport.tcp.interface.TcpTransport`."""
 
     is_marked: bool = True
 
