@@ -36,7 +36,7 @@ def replaced(code, old, new):
 
 def play(code, schedule):
     """Run the example on each host, with its eviction in a loop. Fail if an evicted entry stays cached."""
-    code = replaced(code, '"gossip://", "cache-1"', f'"gossip://{",".join(HOSTS)}?bind=0.0.0.0:7946", host')
+    code = replaced(code, 'member_id="cache-1"', f'"gossip://{",".join(HOSTS)}?bind=0.0.0.0:7946", host')
     setup, eviction = replaced(code, '"evict", "user:17"', '"evict", key').split("    replies = ")
     program = f"{setup}    work(host, cache, lambda key: {eviction.splitlines()[0].partition('#')[0]})"
     # CPython exits by SIGINT if `exec` of a string has raised KeyboardInterrupt, as a simulated stop does.
