@@ -136,6 +136,13 @@ async def test_surplus_for_a_slow_handler_is_refused_instead_of_started_too_late
         assert len(fleet.handled) == fleet.outcomes["answered"] >= SHARED_SLOTS * (4 // work)
 
 
+async def test_burst_whose_last_requests_only_just_fit_is_answered(autojump_clock):
+    async with open_fleet(work=1.5) as fleet, trio.open_nursery() as nursery:
+        for _ in range(3 * SHARED_SLOTS):
+            nursery.start_soon(fleet.ask, 0, 5)
+    fleet.check_all_answered_once()
+
+
 async def test_request_that_was_never_sent_says_why(autojump_clock):
     async with open_fleet(work=60) as fleet, trio.open_nursery() as nursery:
         nursery.start_soon(fleet.burst, 100)
