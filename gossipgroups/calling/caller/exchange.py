@@ -468,8 +468,8 @@ class Exchange:
         if not sealed.is_direct:
             return f"nothing was sent; {UNFIT_TRANSPORT}" if self._is_unsent(error) else UNFIT_TRANSPORT
         if sealed.has_failed_handshake:
-            return (
-                "nothing was sent; check that the published port leads to this member's own server, and "
-                "compare the keys with `gossipgroups keys list`"
-            )
+            advice = "nothing was sent; check that the published port leads to this member's own server"
+            if isinstance(error, self.http.ConnectTimeout):
+                return f"{advice}, and raise the connect timeout if its event loop can be blocked"
+            return f"{advice}, and compare the keys with `gossipgroups keys list`"
         return None
