@@ -159,7 +159,8 @@ class FleetCase(Case):
     def keeps_a_seed(self) -> bool:
         """Whether a seed that has started is left whenever another ends."""
         is_abrupt = any(isinstance(step, Replace) and step.at_once for step in self.steps)
-        return self.layout == "shared" or (self.probes_seeds and not is_abrupt)
+        lacks_a_seed = any(isinstance(step, Leave) and step.slot in SEEDS for step in self.steps)
+        return self.layout == "shared" or (self.probes_seeds and not is_abrupt and not lacks_a_seed)
 
     def name_of(self, slot: str) -> str | None:
         """Return the seed name that resolves to the machines of a slot, if any."""
