@@ -69,6 +69,7 @@ def kinds_of(events: Iterable[gg.Event]) -> list[type[gg.Event]]:
     return [type(event) for event in events if isinstance(event, Isolated | Reconnected | DeclaredDead)]
 
 
+@pytest.mark.stored_output
 async def test_suspicion_names_its_accuser(network: SimulatedNetwork, autojump_clock: MockClock) -> None:
     async with events_of(network) as seen:
         network.partition({"a"})
