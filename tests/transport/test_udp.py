@@ -329,6 +329,7 @@ async def test_send_retries_only_recover_from_deferred_errors(
 ICMP, ICMP6, LOCAL = 2, 3, 1
 
 
+@linux_only
 @pytest.mark.parametrize(
     ("level", "kind", "code", "origin", "is_refusal"),
     [

@@ -164,6 +164,7 @@ def pass_on_imitation(real, *args, env=None, **kwargs):
 
 
 selectors.DefaultSelector = selectors.PollSelector
+socket.TCP_KEEPALIVE = socket.TCP_KEEPIDLE  # macOS's name for that option
 for module, linux_names in LINUX_NAMES.items():
     for linux_name in linux_names.split():
         vars(module).pop(linux_name, None)
