@@ -189,7 +189,7 @@ async def test_sync_transports_share_one_warning_until_it_is_due_again(world, ht
             transport = GroupTransport(coordinator, GROUP)
             with monkeypatch.context() as patch, http.Client(transport=transport) as client:
                 patch.setattr(shortages, "monotonic", lambda: now)
-                patch.setattr(socket, "create_connection", fail)
+                patch.setattr(socket, "getaddrinfo", fail)
                 with pytest.raises(http.ConnectError, match=NAMED):
                     client.post(f"http://{GROUP}/")
 
