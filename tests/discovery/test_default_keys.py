@@ -198,7 +198,7 @@ def test_key_follows_the_directory_when_a_logout_removes_it(own_runtime_director
 def test_process_that_has_changed_its_user_does_not_store_its_key(file, monkeypatch):
     local, _ = started()
     file.unlink()
-    monkeypatch.setattr(default_keys, "_current_user", lambda: 65534)
+    monkeypatch.setattr(default_keys, "_current_user", lambda: os.geteuid() + 1)
     assert local.changed() is None
     assert not file.exists()
 
