@@ -5,6 +5,7 @@
 
 import pytest
 
+from sims.ageing.past import Past
 from sims.jobs import Case, Fault, Majority, Work, breaks, check
 from sims.jobs.plain.cases import LONG_FAULT, SCENARIOS, draw
 
@@ -66,6 +67,28 @@ def test_idle_bound_holds_after_all_members_have_raised():
     faults = tuple(Fault("raise", host, down=25) for host in "abc")
     case = Case(jobs=(Work("0", 12),), faults=faults, limits=dict.fromkeys("abc", 6), seed=3)
     assert not breaks(case, "idle")
+
+
+@pytest.mark.stored_output
+@pytest.mark.xfail(
+    reason="after all owners of an old cluster have restarted together, a successor whose clock is hours "
+    "behind can draw its token before it has seen an earlier one",
+    raises=AssertionError,
+)
+def test_tokens_grow_if_owners_with_different_clocks_restart_together():
+    case = Case(
+        "abcd",
+        jobs=(Work("0", 2, min_members=3),),
+        faults=(Fault("crash", "d", down=0.09), Fault("crash", "a", down=0.09)),
+        preset="wan",
+        seeds="da",
+        cleanup=1.5,
+        weights={"a": 2, "b": 1, "c": 1, "d": 2},
+        clock_offsets={"a": -62751.0, "b": 41070.9, "c": -37099.5, "d": 54676.7},
+        seed=217737837,
+        past=Past(departed=1, forgetful=(1,), forget_after=60.0, retuned=(1,)),
+    )
+    assert not breaks(case, "tokens")
 
 
 @pytest.mark.parametrize("lifetime", [4.0, 4.5, 5.0, 5.5, 6.0, 6.5, 7.0, 7.5])
