@@ -159,8 +159,19 @@ class FleetCase(Case):
     def keeps_a_seed(self) -> bool:
         """Whether a seed that has started is left whenever another ends."""
         is_abrupt = any(isinstance(step, Replace) and step.at_once for step in self.steps)
-        lacks_a_seed = any(isinstance(step, Leave) and step.slot in SEEDS for step in self.steps)
-        return self.layout == "shared" or (self.probes_seeds and not is_abrupt and not lacks_a_seed)
+        loses_all = is_abrupt or self._replaces_only_present_seed()
+        return self.layout == "shared" or (self.probes_seeds and not loses_all)
+
+    def _replaces_only_present_seed(self) -> bool:
+        present = set(SEEDS)
+        for step in self.steps:
+            if isinstance(step, Leave):
+                present.discard(step.slot)
+            elif isinstance(step, Return):
+                present = set(SEEDS)
+            elif isinstance(step, Replace) and len(present) == 1 and present <= set(step.slots or SEEDS):
+                return True
+        return False
 
     def name_of(self, slot: str) -> str | None:
         """Return the seed name that resolves to the machines of a slot, if any."""
