@@ -96,6 +96,30 @@ def test_seed_that_is_cut_off_waits_for_the_other_seeds_for_a_minute():
     assert figures.idle >= SEED_WAIT
 
 
+@pytest.mark.xfail(
+    reason="a seed that has just started alone counts as another host, although it knows no worker",
+    raises=AssertionError,
+)
+@pytest.mark.parametrize("silent", [["s1"], ["s1", "s2"]], ids=["two seeds", "three seeds"])
+def test_new_worker_waits_if_it_meets_only_a_seed_that_has_moved(silent):
+    async def scene(fleet):
+        fleet.seeds = ["s0", *silent]
+        for name in (*fleet.seeds, *named("new", 3)):
+            fleet.start(name)
+        await trio.sleep(10)
+        fleet.power_off(*silent)
+        await trio.sleep(10)
+        await fleet.stop("s0")
+        fleet.seeds = ["moved", *silent]  # the running workers keep the old address, as from a DNS cache
+        fleet.start("moved")
+        await trio.sleep(12)
+        fleet.start("new3")
+        await trio.sleep(10)
+        return fleet.figures().twice
+
+    assert play(scene, [], ["s0", "moved", *silent]) == 0
+
+
 def test_seed_forgets_a_fleet_that_was_switched_off(monkeypatch):
     monkeypatch.setattr(witness, "SEED_MEMORY", 60)
 
