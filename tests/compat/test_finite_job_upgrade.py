@@ -1,4 +1,4 @@
-"""A job that returns, with callers of this release and the last, in real processes."""
+"""A job that returns, with callers of this release and the previous one, in real processes."""
 
 import subprocess
 import sys
@@ -6,7 +6,7 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 
-from tests.support.releases import LAST_RELEASE, PRESENT, Release, user_key_file
+from tests.support.releases import PRESENT, PREVIOUS_RELEASE, Release, user_key_file
 
 PROGRAM = """
 import sys, time
@@ -44,9 +44,9 @@ def caller(release, seed="", callers=1):
 
 
 @pytest.mark.parametrize("is_owner_old", [True, False])
-def test_waiting_call_ends_beside_the_last_release(is_owner_old):
+def test_waiting_call_ends_beside_the_previous_release(is_owner_old):
     """An old waiter cannot learn of a return, so it must get the job. Its claim has no fingerprint."""
-    released = Release.from_git(LAST_RELEASE)
+    released = Release.from_git(PREVIOUS_RELEASE)
     first, second = (released, PRESENT) if is_owner_old else (PRESENT, released)
     with caller(first, callers=2) as read_owner:
         address = read_owner()

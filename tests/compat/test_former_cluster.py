@@ -13,7 +13,7 @@ from tooz import coordination
 import gossipgroups as gg
 from tests.support.local_socket import wait_for_local_socket
 from tests.support.process import Process
-from tests.support.releases import LAST_RELEASE, PRESENT, Release
+from tests.support.releases import PRESENT, PREVIOUS_RELEASE, Release
 from tests.support.waiting import LIMIT, free_port, wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("own_runtime_directory")]
@@ -44,7 +44,7 @@ def start_old():
     with ExitStack() as stack:
 
         def start(url, release=None, prelude=""):
-            environment = (release or Release.from_git(LAST_RELEASE)).environment
+            environment = (release or Release.from_git(PREVIOUS_RELEASE)).environment
             process = Process(sys.executable, "-P", "-c", prelude + PROGRAM, url, env=environment)
             stack.callback(process.kill)
             wait_for_local_socket(process.line("127.0.0.1:"))

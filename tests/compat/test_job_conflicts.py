@@ -1,4 +1,4 @@
-"""Two nodes run the same shards, and one of them may have the rules of the last release. Stepped by hand.
+"""Two nodes run the same shards, and one may have the rules of the previous release. Stepped by hand.
 
 The winner of a conflict keeps a shard until the loser has cancelled it. If both took themselves for the
 winner, the shard would therefore run twice for ever, and a drain would last until its deadline.
@@ -10,7 +10,7 @@ from itertools import product
 import pytest
 
 from tests.support.released_nodes import importer_of
-from tests.support.releases import LAST_RELEASE
+from tests.support.releases import PREVIOUS_RELEASE
 
 SHARDS = 4
 ALL_SHARDS = (1 << SHARDS) - 1
@@ -72,7 +72,7 @@ def exchange(own, other, times):
         other.step([seen_by_other], now)
 
 
-@pytest.fixture(params=[LAST_RELEASE, "checkout"])
+@pytest.fixture(params=[PREVIOUS_RELEASE, "checkout"])
 def load_other(request):
     return import_module if request.param == "checkout" else importer_of(request.param)
 

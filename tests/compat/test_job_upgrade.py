@@ -8,13 +8,13 @@ from itertools import product
 import pytest
 
 from tests.support.job_workers import Workers
-from tests.support.releases import CONFIG, LAST_RELEASE, PRESENT, Release
+from tests.support.releases import CONFIG, PRESENT, PREVIOUS_RELEASE, Release
 from tests.support.waiting import wait_until
 
 
 @pytest.fixture
 def released():
-    return Release.from_git(LAST_RELEASE)
+    return Release.from_git(PREVIOUS_RELEASE)
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux reports closed ports to nodes")

@@ -1,4 +1,4 @@
-"""Slow and busy suspects in clusters that are mixed with real nodes of the last release, in virtual time."""
+"""Slow and busy suspects beside real nodes of the previous release, in virtual time."""
 
 from functools import partial
 
@@ -6,7 +6,7 @@ import pytest
 
 from sims.engine import address_of
 from tests.support.released_nodes import start_released
-from tests.support.releases import LAST_RELEASE
+from tests.support.releases import PREVIOUS_RELEASE
 from tests.support.slow_suspects import LOSS_LIMIT, SETTLED_LAN, Cluster, evicts_despite_one_ack
 
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("untraced_test")]
@@ -21,8 +21,8 @@ the first report misses it. With six such nodes and the default multiplier, one 
 
 
 def start_mixed(simulation, nodes, old):
-    """Start a cluster in which the nodes with the indices in `old` run the last release."""
-    start_old = partial(start_released, simulation, LAST_RELEASE)
+    """Start a cluster in which the nodes with the indices in `old` run the previous release."""
+    start_old = partial(start_released, simulation, PREVIOUS_RELEASE)
     return [
         (start_old if index in old else simulation.start)(address_of(index), seeds=[address_of(0)][:index])
         for index in range(nodes)
@@ -90,7 +90,7 @@ def test_lost_machine_is_found_promptly():
 
 
 def start_patient_member(simulation, nodes):
-    """Only the last node has a raised `silent_timeout`. The seed and one more node run the last release."""
+    """Only the last node has a raised `silent_timeout`. The seed and one more run the previous release."""
     config = simulation.config.but(silent_timeout=10)
     others = start_mixed(simulation, nodes - 1, {0, 1})
     return [*others, simulation.start(address_of(nodes - 1), seeds=[address_of(0)], config=config)]

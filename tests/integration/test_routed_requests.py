@@ -14,7 +14,7 @@ import pytest
 import gossipgroups as gg
 from tests.support.job_process import GROUP
 from tests.support.job_workers import Workers
-from tests.support.releases import CONFIG, LAST_RELEASE, PRESENT, Release
+from tests.support.releases import CONFIG, PRESENT, PREVIOUS_RELEASE, Release
 from tests.support.waiting import LIMIT, wait_until
 
 NAMES, SHARDS, CLEANUP = "abcdefgh", 32, 0.05
@@ -106,7 +106,7 @@ def test_no_request_is_lost_or_served_twice(tmp_path):
 
 @pytest.mark.skipif(sys.platform == "win32", reason="the workers fork")
 def test_upgrade_and_its_rollback_lose_no_request(tmp_path):
-    released = Release.from_git(LAST_RELEASE)
+    released = Release.from_git(PREVIOUS_RELEASE)
     with Workers(tmp_path, SHARDS, CLEANUP, SETTINGS) as workers:
         with Client(tmp_path.name) as client:
             for release in (released, PRESENT, released):

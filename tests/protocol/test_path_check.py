@@ -17,7 +17,7 @@ from sims.engine import Simulation, address_of
 from sims.engine.simulation import CLUSTER
 from tests.support.nodes import a_node, a_peer, an_id, replica_of
 from tests.support.released_nodes import importer_of, start_released
-from tests.support.releases import LAST_RELEASE
+from tests.support.releases import PREVIOUS_RELEASE
 
 KEYS = KeyRing([Key(bytes(range(32)))])
 SEED, OTHER_SEED = an_id(1), an_id(2)
@@ -81,8 +81,8 @@ def test_node_gets_the_state_although_the_digests_never_match(is_released, loss,
     monkeypatch.setattr(Download, "on_ack", lambda self, peer, _, pinged_at: on_ack(self, peer, 1, pinged_at))
     simulation = Simulation(0, line=Line(latency=Constant(0.02), loss=loss))
     if is_released:
-        seed = start_released(simulation, LAST_RELEASE, address_of(0))
-        create = importer_of(LAST_RELEASE)("gossipgroups.protocol.groups.rules").Create
+        seed = start_released(simulation, PREVIOUS_RELEASE, address_of(0))
+        create = importer_of(PREVIOUS_RELEASE)("gossipgroups.protocol.groups.rules").Create
     else:
         seed, create = simulation.start(address_of(0)), Create
     node = simulation.start(address_of(1), seeds=[seed.address]).node

@@ -14,7 +14,7 @@ from sims.repair.cases import Case, draw
 from sims.repair.run import run
 from tests.jobs.rules.mutation import mutate
 from tests.support.released_nodes import importer_of
-from tests.support.releases import LAST_RELEASE
+from tests.support.releases import PREVIOUS_RELEASE
 from tests.tiers import defer
 
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("untraced")]
@@ -32,10 +32,10 @@ def test_replicas_converge(seed):
 
 
 @pytest.mark.parametrize("seed", defer(range(60), to="extended", keep=range(4)))
-def test_replicas_converge_if_one_side_runs_the_last_release(seed):
+def test_replicas_converge_if_one_side_runs_the_previous_release(seed):
     case = draw(CASES + seed)
     old_nodes = [case.nodes - 1] if seed % 2 else range(case.nodes - 1)
-    assert run(case, dict.fromkeys(old_nodes, importer_of(LAST_RELEASE))).is_repaired, case
+    assert run(case, dict.fromkeys(old_nodes, importer_of(PREVIOUS_RELEASE))).is_repaired, case
 
 
 DIFFERENCES = {

@@ -26,12 +26,19 @@ import pytest
 
 import gossipgroups
 from gossipgroups.discovery.default_keys import LocalKey
+from gossipgroups.protocol.versions import OLDEST_RELEASE
 from sims.scorecard.archive import CommitUnavailable, extract
+from tests.compat.stored import RELEASES
 from tests.support.process import Output
 from tests.support.waiting import LIMIT, wait_until
 
 LAST_RELEASE = "962a4ab7"
-"""The commit of 0.11.0."""
+"""The commit of 0.11.0, whose programs must keep working."""
+PREVIOUS_RELEASE = RELEASES[OLDEST_RELEASE]
+"""The commit of the other release that the checkout forms a cluster with.
+
+From a release until the next change to the library, it is the one before `LAST_RELEASE`.
+"""
 PROGRAM = Path(__file__).with_name("release_process.py")
 GROUP = "workers"
 """The group that all processes watch and join."""
