@@ -33,10 +33,12 @@ class Fleet:
     asked: int = 0
     handled: Counter = field(default_factory=Counter)
     outcomes: Counter = field(default_factory=Counter)
+    slow: dict = field(default_factory=dict)
+    """The seconds of work for the requests that do not take `work`, by their numbers."""
 
     async def handle(self, sender, value):
         self.handled[value[0]] += 1
-        await trio.sleep(self.work)
+        await trio.sleep(self.slow.get(value[0], self.work))
         return [value[0], bytes(self.reply_size)]
 
     async def ask(self, size=0, patience=10):
@@ -139,6 +141,16 @@ async def test_surplus_for_a_slow_handler_is_refused_instead_of_started_too_late
 async def test_burst_whose_last_requests_only_just_fit_is_answered(autojump_clock):
     async with open_fleet(work=1.5) as fleet, trio.open_nursery() as nursery:
         for _ in range(3 * SHARED_SLOTS):
+            nursery.start_soon(fleet.ask, 0, 5)
+    fleet.check_all_answered_once()
+
+
+@pytest.mark.parametrize("stragglers", [1, 2])
+@pytest.mark.parametrize("slow_work", [2.6, 3.2, 3.8])
+async def test_slow_replies_do_not_get_the_rest_of_a_burst_refused(autojump_clock, stragglers, slow_work):
+    async with open_fleet(work=0.5) as fleet, trio.open_nursery() as nursery:
+        fleet.slow = dict.fromkeys(range(1, stragglers + 1), slow_work)
+        for _ in range(8 * SHARED_SLOTS):
             nursery.start_soon(fleet.ask, 0, 5)
     fleet.check_all_answered_once()
 

@@ -42,6 +42,8 @@ MAX_UNSENT, BURST_SHARE = 256, 0.1
 """When a queue is full. It then still takes requests for new keys, until it has twice as many keys."""
 MAX_BURST = 16_384
 """The requests that a queue takes at most."""
+TIMED_REPLIES = 8
+"""The number of a handler's latest replies from which the time of its next one is estimated."""
 
 
 @dataclass(slots=True, eq=False)
@@ -140,8 +142,8 @@ class Link:
     retries: int = 0
     """Retransmission timeouts since the last answer."""
     round_trip: float = 0.0
-    durations: dict[Hashable, float] = field(default_factory=dict)
-    """For each handler, the seconds from sending its latest answered request until the reply."""
+    durations: dict[Hashable, deque[float]] = field(default_factory=dict)
+    """For each handler, the seconds from sending each of its latest answered requests until the reply."""
     has_unlisted_key: bool = False
     """Whether it has answered the last `Ask` although its register says that it is cut off."""
 
@@ -149,6 +151,19 @@ class Link:
     def oldest_sent_at(self) -> float:
         """When the oldest `Ask` in flight was sent, or infinity."""
         return next(iter(self.in_flight.values())).sent_at if self.in_flight else inf
+
+    def record_duration(self, handler: Hashable, seconds: float) -> None:
+        """Note how long a request took from its first transmission until its reply."""
+        self.durations.setdefault(handler, deque(maxlen=TIMED_REPLIES)).append(seconds)
+
+    def expected_duration(self, handler: Hashable) -> float:
+        """Return the upper quartile of a handler's latest durations, or the round trip if it has none.
+
+        The latest or the longest would let one slow reply get a whole queue refused. With the median, half
+        of the requests to an overloaded handler would be sent too late.
+        """
+        durations = sorted(self.durations.get(handler, (self.round_trip,)))
+        return durations[(len(durations) - 1) * 3 // 4]
 
     def has_room(self, window: Window, cost: int) -> bool:
         """Return whether a further `Ask` may be sent."""
