@@ -39,8 +39,6 @@ NOT_SAMPLES = (
     "test_commands_exist and (CONTRIBUTING.md or docs/internals or docs/results or sims)",
 )
 """Expressions for `pytest -k` that match the tests in those files that run no sample for users."""
-ALIASES = "examples/calling/recipe.py"  # until 0.11.0
-"""No sample, but a module through which a driver imports public names. It also re-exports internal ones."""
 
 
 def without_internals(source):
@@ -88,7 +86,7 @@ def prepare(folder, library=ROOT / "gossipgroups"):
     extract(LAST_RELEASE, folder, ".", ":!gossipgroups", ":!sims")
     (folder / "gossipgroups").symlink_to(library)
     (folder / "sims").symlink_to(ROOT / "sims")
-    for path in (*drivers_in(folder, *SUITES), *folder.glob("tests/**/conftest.py"), folder / ALIASES):
+    for path in (*drivers_in(folder, *SUITES), *folder.glob("tests/**/conftest.py")):
         path.write_text(without_internals(path.read_text("utf-8")), "utf-8")
 
 

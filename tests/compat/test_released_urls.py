@@ -61,6 +61,9 @@ OPTIONS = (
     "stall_tolerance=0.05",
     "forget_after=86400",
     "return_timeout=6",
+    "doubt_timeout=0",
+    "doubt_timeout=2m",
+    "keys=plain",
 )
 TOOZ_URL = "gossip://[::1]:7946,127.0.0.1:7946/blue"
 """tooz parses URLs with urllib, which rejects a bracketed host after another host."""
@@ -102,8 +105,12 @@ def test_released_forms_of_seeds_are_accepted(seed):
         ("GOSSIPGROUPS_CLUSTER", "blue", "x" * 256),
         ("GOSSIPGROUPS_KEYS", "env:CLUSTER_KEY", "wrong!"),
         ("GOSSIPGROUPS_ADVERTISE", "192.0.2.1", "wrong!"),
+        ("GOSSIPGROUPS_PRESET", "wan", "wrong!"),
+        ("GOSSIPGROUPS_JOIN_TIMEOUT", "30s", "wrong!"),
+        ("GOSSIPGROUPS_START_ALONE", "yes", "wrong!"),
+        ("GOSSIPGROUPS_DRAIN_TIMEOUT", "30s", "wrong!"),
     ],
-    ids=["seeds", "bind", "cluster", "keys", "advertise"],
+    ids=["seeds", "bind", "cluster", "keys", "advertise", "preset", "join timeout", "start alone", "field"],
 )
 def test_released_variables_are_read(variable, valid, invalid, monkeypatch):
     monkeypatch.setenv(variable, valid)

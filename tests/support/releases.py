@@ -32,8 +32,8 @@ from tests.compat.stored import RELEASES
 from tests.support.process import Output
 from tests.support.waiting import LIMIT, wait_until
 
-LAST_RELEASE = "962a4ab7"
-"""The commit of 0.11.0, whose programs must keep working."""
+LAST_RELEASE = "338c7053"
+"""The commit of 0.12.0, whose programs must keep working."""
 PREVIOUS_RELEASE = RELEASES[OLDEST_RELEASE]
 """The commit of the other release that the checkout forms a cluster with.
 
