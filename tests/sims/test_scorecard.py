@@ -73,7 +73,7 @@ def count_plays(name, row):
 
 
 def test_anchor_and_last_release_have_every_row():
-    assert [name for name in STORED if name not in CLUSTERS] == [ANCHOR, "0.11.0"]
+    assert [name for name in STORED if name not in CLUSTERS] == [ANCHOR, "0.12.0"]
     assert STORED.keys() & CLUSTERS.keys() == {name for name in CLUSTERS if ANCHOR in CLUSTERS[name].too_old}
     for release, baseline in STORED.items():
         assert baseline.keys() == {row for name in clusters_in(release) for row in rows_of(name)}
