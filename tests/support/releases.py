@@ -32,7 +32,7 @@ from tests.compat.stored import RELEASES
 from tests.support.process import Output
 from tests.support.waiting import LIMIT, wait_until
 
-LAST_RELEASE = "338c7053"
+LAST_RELEASE = "6dac56f8"
 """The commit of 0.12.0, whose programs must keep working."""
 PREVIOUS_RELEASE = RELEASES[OLDEST_RELEASE]
 """The commit of the other release that the checkout forms a cluster with.
