@@ -11,11 +11,11 @@ release at a time, so a node has the rules for its own release and for the previ
 Outdated nodes stay in the cluster, because a node that ignored them would not know when they have gone.
 """
 
-PROTOCOL = 0x1D
+PROTOCOL = 0x1E
 """This release's version."""
-OLDEST_PROTOCOL = 0x1C
+OLDEST_PROTOCOL = 0x1D
 """The previous release's version."""
-OLDEST_RELEASE = "0.11.0"
+OLDEST_RELEASE = "0.12.0"
 """The release that has `OLDEST_PROTOCOL`."""
 QUORUM_PROTOCOL = 0x1D  # until 0.11.0
 """The first version that answers `AskAbsent`."""

@@ -26,11 +26,13 @@ MAX_CLEANUP = 0.3
 
 APIS = "trio", "asyncio", "threads"
 GRACEFUL_FAULTS = "terminate", "drain", "surge"
-OLD_RELEASE = "962a4ab7"
-"""0.11.0, which half of the workers of a mixed history run."""
+OLD_RELEASE = "6dac56f8"
+"""0.12.0, which half of the workers of a mixed history run."""
 
 QUORUM_VERSION = 9
 """The first `Settings.version` in which jobs without a majority lease run once through network faults."""
+MIXED_QUORUM_VERSION = 10
+"""The first in which that also holds for the workers on `OLD_RELEASE`."""
 LONG_CUT = 40.0
 """Seconds in which the others declare a host dead, outwait its claims, and take its shards."""
 OLD_SEEDS = 2
@@ -76,10 +78,10 @@ class Settings:
     """The longest time that a shard normally takes to load."""
     pace: float = 0.5
     """The typical time between a worker's changes to one group, and between its requests to one job."""
-    version: int = 9
+    version: int = 10
     """The version of the workload. In 1, which 0.6.0 ran, there are no directories, and old workers have no
     `Share`. Hosted members came with 3. Old workers have both since 4. They run 0.8.0 in 5, 0.9.0 in 6,
-    0.10.0 in 7, and 0.11.0 since 8. Long cuts and seeds without jobs came with 9."""
+    0.10.0 in 7, 0.11.0 in 8 and 9, and 0.12.0 since 10. Long cuts and seeds without jobs came with 9."""
 
     @property
     def max_callers(self) -> int:

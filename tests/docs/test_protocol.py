@@ -560,10 +560,10 @@ def _blake(data: bytes) -> int:
 class ReferenceNode:
     """A minimal node that joins, acks pings and merges received registers."""
 
-    def __init__(self, node_id: bytes, name: bytes, address: bytes) -> None:
+    def __init__(self, node_id: bytes, name: bytes, address: bytes, version: int = PROTOCOL) -> None:
         self.node_id = node_id
         self.own = _array(
-            _uint(0), _bin(node_id), _uint(0), _uint(0), _bin(address), _bin(name), _uint(PROTOCOL)
+            _uint(0), _bin(node_id), _uint(0), _uint(0), _bin(address), _bin(name), _uint(version)
         )
         self.stored: dict[tuple[Any, ...], tuple[tuple[Any, ...], bytes]] = {}
         self.learn(self.own)
@@ -688,7 +688,8 @@ def _exchange(node: Node, datagram: bytes, now: float) -> list[bytes]:
 
 
 def test_reference_ping_matches_example() -> None:
-    reference = ReferenceNode(A, b"host-1", bytes([10, 0, 0, 1]) + struct.pack(">H", 7946))
+    address = bytes([10, 0, 0, 1]) + struct.pack(">H", 7946)
+    reference = ReferenceNode(A, b"host-1", address, version=29)  # test vectors do not change with a release
     assert reference.own == EXAMPLES["node register of A"].octets
     reference.learn(EXAMPLES["node register of B"].octets)
     reference.number = 299

@@ -198,7 +198,8 @@ def before_quorums(script):
 
 
 def mixed(script):
-    script.lines[0].settings.update(is_mixed=True)
+    """Half of the workers run a release without quorums."""
+    script.lines[0].settings.update(is_mixed=True, version=9)
 
 
 EXCUSES = [

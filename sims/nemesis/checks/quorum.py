@@ -7,7 +7,7 @@ from itertools import combinations, pairwise
 from math import inf
 
 from sims.nemesis.history import AFTERMATH, SLACK, FaultSpan, History, Process, Run, Violation
-from sims.nemesis.settings import KEYED, PLAIN, QUORUM_VERSION
+from sims.nemesis.settings import KEYED, MIXED_QUORUM_VERSION, PLAIN, QUORUM_VERSION
 
 LEASE, DRAIN_TIMEOUT, GRACE = 12.0, 10.0, 2.0
 """How long a node keeps its runs without answers, may then clean up, and seeks its peers after a pause."""
@@ -22,7 +22,8 @@ CLEAN_CUTS = "partition", "isolate", "unplug"
 
 def runs_once(history: History) -> Iterator[Violation]:
     """No fault runs a shard or key twice, and a lost owner cancels `drain_timeout` before its successor."""
-    if history.settings.version < QUORUM_VERSION or history.settings.is_mixed:
+    first_version = MIXED_QUORUM_VERSION if history.settings.is_mixed else QUORUM_VERSION
+    if history.settings.version < first_version:
         return
     for (job, _), runs in history.by_part.items():
         if job not in (PLAIN, KEYED):
