@@ -13,7 +13,6 @@ import trio
 
 from gossipgroups.errors import BadPacket
 from gossipgroups.protocol.ids import NODE_ID_BYTES, WILDCARD_ID, Address, NodeId, Peer
-from gossipgroups.protocol.keys import KeyRing
 from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.wire.codec import pack_section
 from gossipgroups.protocol.wire.header import unpack_header
@@ -34,24 +33,22 @@ def silent_seeds(node: Node) -> list[Address]:
 
 
 async def find_foreign_seed(
-    node: Node, bound: Address, seeds: Collection[Address], cluster: str, ring: KeyRing | None
+    node: Node, bound: Address, seeds: Collection[Address], cluster: str
 ) -> Address | None:
-    """Return a seed that is no live peer of `node`, and answers for this cluster under these keys.
+    """Return a seed that is no live peer of `node`, and answers for this cluster without encryption.
 
     Raises `OSError` if no socket is available.
     """
     with closing(open_datagrams(bound._replace(port=0))) as datagrams:
         # Every node takes a ping to any cluster for a diagnostic probe, so correct seeds log no warning.
-        listening = await _ping(datagrams, ANY_CLUSTER, ring, seeds)
+        listening = await _ping(datagrams, ANY_CLUSTER, seeds)
         strangers = [address for address, node_id in listening.items() if node_id not in node.state.live]
-        return next(iter(await _ping(datagrams, cluster, ring, strangers)), None)
+        return next(iter(await _ping(datagrams, cluster, strangers)), None)
 
 
-async def _ping(
-    datagrams: Datagrams, cluster: str, ring: KeyRing | None, seeds: Collection[Address]
-) -> dict[Address, NodeId]:
+async def _ping(datagrams: Datagrams, cluster: str, seeds: Collection[Address]) -> dict[Address, NodeId]:
     """Return the addresses and ids of the seeds that answer as nodes of this cluster."""
-    me, seal = NodeId(os.urandom(NODE_ID_BYTES)), make_seal(cluster, ring, os.urandom)
+    me, seal = NodeId(os.urandom(NODE_ID_BYTES)), make_seal(cluster, None, os.urandom)
     outbox, answers = Outbox(me, seal), dict[Address, NodeId]()
     for number in range(PINGS):
         if len(answers) >= len(seeds):

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import os
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, field
 from types import MappingProxyType
 from typing import NamedTuple
 
@@ -20,26 +19,11 @@ from gossipgroups.settings.parsing import CONFIG_FIELDS, quoted
 from gossipgroups.settings.url import GossipUrl, parse_endpoint, parse_seeds, parse_url
 
 
-@dataclass(frozen=True, slots=True)
-class FormerCluster:  # until 0.11.0
-    """The cluster that the same settings selected when a URL hid the variables, and had no `namespace`."""
-
-    cluster: str = field(repr=False)  # a misplaced option may have put a password into it
-    has_seeds: bool
-    has_keys: bool
-    """Whether the keys were given without the variable. Otherwise that cluster was unencrypted."""
-    causes: tuple[str, ...]
-    """The settings that now select another cluster."""
-    assignments: tuple[str, ...] = field(repr=False)
-    """The variables among them, as "NAME=value"."""
-
-
 class Resolved(NamedTuple):
     """The settings from all sources. `url` has them as if a single URL had given them."""
 
     url: GossipUrl
     config: Config
-    former: FormerCluster | None = None
 
 
 @hides_variables
@@ -78,23 +62,7 @@ def resolve_settings(
         _warn_if_keys_are_disabled(explicit)
     if "advertise" in variables:
         _check_advertised_port(combined.bind, variables["advertise"])
-    former = _former_cluster(explicit, combined, variables) if reads_environment and url is not None else None
-    return Resolved(combined, _make_config(combined, config, variables), former)
-
-
-def _former_cluster(
-    explicit: GossipUrl, combined: GossipUrl, variables: Mapping[str, str]
-) -> FormerCluster | None:
-    if combined.full_cluster == explicit.cluster and "seeds" not in variables:
-        return None
-    names = [name for name in ("cluster", "seeds") if name in variables]
-    return FormerCluster(
-        explicit.cluster,
-        has_seeds=explicit.seeds is not None,
-        has_keys=explicit.keys is not None,
-        causes=(*(VARIABLES[name] for name in names), *(["'namespace'"] if explicit.namespace else [])),
-        assignments=tuple(f"{VARIABLES[name]}={variables[name]}" for name in names),
-    )
+    return Resolved(combined, _make_config(combined, config, variables))
 
 
 def _check_advertised_port(bind: str, advertise: str) -> None:
