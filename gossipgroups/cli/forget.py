@@ -37,8 +37,6 @@ async def forget(names: Sequence[str], connection: Connection, selector: str | N
     registers = observation.snapshot.registers
     live = [node for node in registers.values() if node.status.live]
     peers = peers_of(observation, (node.node_id for node in live))
-    if not peers:  # until 0.11.0
-        raise GossipError("nothing was forgotten: all nodes run an older release, whose jobs wait for nobody")
 
     lists = await run_survey(connection, peers, connection.join_timeout)
     absent = {

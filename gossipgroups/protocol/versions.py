@@ -17,11 +17,5 @@ OLDEST_PROTOCOL = 0x1D
 """The previous release's version."""
 OLDEST_RELEASE = "0.12.0"
 """The release that has `OLDEST_PROTOCOL`."""
-QUORUM_PROTOCOL = 0x1D  # until 0.11.0
-"""The first version that answers `AskAbsent`."""
-PADDING_PROTOCOL = 0x1D  # until 0.11.0
-"""The first version that answers `AskPadding`."""
-WINDOW_PROTOCOL = 0x1D  # until 0.11.0
-"""The first version that serves requests in any order, and fetches large replies."""
 HAS_SILENT_TIMEOUT = 0x80
 """The flag beside the version of a node whose id carries its `Config.silent_timeout` (`grace.py`)."""

@@ -43,7 +43,7 @@ async def published(coordinator):
 async def test_update_replaces_all_but_the_port_and_the_server_keeps_the_result(world, port_name, member_id):
     async def program(coordinator):
         server = server_of(coordinator, member_id)
-        if port_name == PORT:  # the only name that callers of 0.11.0 know
+        if port_name == PORT:
             server.admit_anyone()
         async with running(server), client_of(httpx2, coordinator) as client:
             assert await coordinator.update_capabilities(GROUP, {"load": 3}, member_id=member_id)

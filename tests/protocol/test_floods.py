@@ -190,7 +190,7 @@ def test_batch_is_released_without_convergence(holding, is_restarted, fraction, 
     """A node that misses the end of a round follows when its peers release their changes."""
     monkeypatch.setattr(holding.node._convergence, "_is_complete", lambda scope: False)
     peer, longest = holding.peers[0], MAX_HOLD_ROUND_TRIPS * 0.08
-    peer.node._gate.holds = lambda *_: False  # like an older release
+    peer.node._gate.holds = lambda *_: False  # as if it had seen the round end
     began = holding.now
     while not holding.node.idle and holding.now < began + 2 * longest:
         if is_restarted:

@@ -1,5 +1,7 @@
 """A download that ends without equal digests first checks that large datagrams arrive."""
 
+from dataclasses import replace
+
 import pytest
 
 from gossipgroups.config import TARGET_DATAGRAM_BYTES, Config
@@ -9,6 +11,7 @@ from gossipgroups.protocol.joining.download import Download
 from gossipgroups.protocol.joining.path_check import MAX_PEERS, PathCheck
 from gossipgroups.protocol.joining.phases import StartPhase
 from gossipgroups.protocol.keys import Key, KeyRing
+from gossipgroups.protocol.versions import OLDEST_PROTOCOL
 from gossipgroups.protocol.wire.codec import ARRAY_BYTES
 from gossipgroups.protocol.wire.outbox import Outbox
 from gossipgroups.protocol.wire.seal import make_seal
@@ -64,6 +67,11 @@ def test_only_rounds_from_a_peer_whose_padding_arrives_end_a_download():
     assert download.is_complete
 
 
+def test_outdated_peer_need_not_send_padding():
+    path = PathCheck(replica_of([replace(a_node(1), protocols=OLDEST_PROTOCOL - 1), a_node(2)]))
+    assert (path.is_doubted(SEED), path.is_doubted(OTHER_SEED)) == (False, True)
+
+
 def test_peers_are_forgotten_beyond_the_limit():
     path = PathCheck(replica_of([]))
     for number in range(MAX_PEERS + 1):
@@ -86,8 +94,6 @@ def test_node_gets_the_state_although_the_digests_never_match(is_released, loss,
     else:
         seed, create = simulation.start(address_of(0)), Create
     node = simulation.start(address_of(1), seeds=[seed.address]).node
-    if is_released:
-        node.hurry_join()  # so that it asks for padding, until it knows the seed's version
     for number in range(600):
         simulation.submit(seed, create(str(number)))
         simulation.advance(0.05)

@@ -23,7 +23,6 @@ from gossipgroups.protocol.ids import NodeId, Peer
 from gossipgroups.protocol.quorum.absent import ANY_JOB, AbsentNode
 from gossipgroups.protocol.stats import Votes
 from gossipgroups.protocol.status import Status
-from gossipgroups.protocol.versions import QUORUM_PROTOCOL
 from gossipgroups.protocol.wire.messages import Absent, decode_time
 from gossipgroups.protocol.wire.seal import make_seal
 from gossipgroups.settings.key_source import NO_KEYS
@@ -58,12 +57,12 @@ async def run_survey(
 
 
 def peers_of(observation: Observation, node_ids: Iterable[NodeId]) -> list[Peer]:
-    """Return those of these live nodes that can answer a survey. The seed is asked where it replied."""
+    """Return those of these live nodes that have a register. The seed is asked where it replied."""
     registers, seed = observation.snapshot.registers, observation.node
     return [
         seed if node_id == seed.node_id else registers[node_id].peer
         for node_id in sorted(node_ids)
-        if node_id in registers and registers[node_id].version >= QUORUM_PROTOCOL  # until 0.11.0
+        if node_id in registers
     ]
 
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.ids import NodeId
-from gossipgroups.protocol.versions import PADDING_PROTOCOL
 
 MISSES_TO_BLAME = 5
 """Acks without the requested padding from which the path is the likely cause. Random loss spares some."""
@@ -34,8 +33,8 @@ class PathCheck:
     def is_doubted(self, peer: NodeId) -> bool:
         """Return whether a peer has yet to show that its large datagrams arrive."""
         register = self._replica.nodes.get(peer)
-        if register is not None and register.version < PADDING_PROTOCOL:  # until 0.11.0
-            return False
+        if register is not None and register.is_outdated:
+            return False  # it may send no padding, and the start must blame its release instead of the path
         return not self._is_proven.get(peer, False)
 
     def on_request(self, peer: NodeId) -> None:

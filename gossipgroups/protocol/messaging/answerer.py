@@ -14,7 +14,6 @@ from math import inf
 from gossipgroups.protocol.ids import NodeId, Peer, decode_name
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.stats import Stats
-from gossipgroups.protocol.versions import WINDOW_PROTOCOL
 from gossipgroups.protocol.wire.messages import (
     ANSWERED,
     ERROR,
@@ -126,9 +125,7 @@ class Answerer:
             return answer
         if answer.status not in (ANSWERED, ERROR):  # a refusal is short, and lets its sender try another node
             return answer
-        node = self._state.replica.nodes.get(sender)
-        can_fetch = node is not None and node.version >= WINDOW_PROTOCOL  # until 0.11.0
-        if can_fetch and self._cache.get((sender, answer.slot)) is request:
+        if self._cache.get((sender, answer.slot)) is request:
             return Answer(answer.number, answer.slot, READY, len(answer.value).to_bytes(2))
         return answer
 

@@ -123,7 +123,6 @@ class Link:
     node_id: NodeId
     timeout: float
     path: Path
-    needs_order: bool  # until 0.11.0
     requests: dict[int, MemberAsk] = field(default_factory=dict)
     """Those that have been sent, by slot."""
     queues: dict[Hashable, Queue] = field(default_factory=dict)
@@ -169,7 +168,7 @@ class Link:
         """Return whether a further `Ask` may be sent."""
         if not self.in_flight:
             return True
-        if self.retries or self.needs_order:
+        if self.retries:
             return False
         # Every `Ask` draws an answer, so none may join a fetch that exceeds its window by itself.
         return window.has_room(cost) and self.path.replies.has_room(0)

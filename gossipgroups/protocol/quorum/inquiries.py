@@ -22,7 +22,6 @@ from gossipgroups.protocol.quorum.electorate import Electorate
 from gossipgroups.protocol.quorum.exits import MAX_WATCHES, Exits
 from gossipgroups.protocol.quorum.workers import Workers
 from gossipgroups.protocol.state import State
-from gossipgroups.protocol.versions import QUORUM_PROTOCOL
 from gossipgroups.protocol.wire.codec import pack_section
 from gossipgroups.protocol.wire.messages import Absent, AskAbsent
 from gossipgroups.protocol.wire.outbox import Outbox
@@ -88,8 +87,6 @@ class Inquiries:
         self, peers: Sequence[NodeId], seeds: Collection[NodeId], has_majority: bool, now: float
     ) -> None:
         """Send the questions that are due. `peers` are the other live nodes that are not suspected."""
-        nodes = self._state.replica.nodes
-        peers = [one for one in peers if nodes[one].version >= QUORUM_PROTOCOL]  # until 0.11.0
         workers = [node_id for node_id in peers if node_id in self._workers.ids]
         wanted = sorted(set(peers).intersection(seeds))[:MAX_SEEDS]
         if self.is_new(now):

@@ -12,7 +12,6 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from urllib.parse import urlencode
 
 from sims.interfaces.hosts import url_of
 from sims.interfaces.peer import open_peer
@@ -45,11 +44,9 @@ def _count_instructions(program: str, source: Path, scratch: Path) -> float:
     environment.pop("PYTHONDONTWRITEBYTECODE", None)
     counts = scratch / "counts"
     valgrind = ["valgrind", "--tool=cachegrind", "--cache-sim=no", f"--cachegrind-out-file={counts}"]
-    # 0.11.0 ignores the variable beside a URL.
-    options = urlencode({"keys": os.environ["GOSSIPGROUPS_KEYS"], "join_timeout": WORKER_TIMEOUT})
     for prefix in ([], valgrind):  # the first run writes the bytecode
         with open_peer() as peer:
-            text = program.format(url=f"{url_of(peer.call(Services.start))}&{options}")
+            text = program.format(url=f"{url_of(peer.call(Services.start))}&join_timeout={WORKER_TIMEOUT}")
             subprocess.run([*prefix, sys.executable, "-c", text], cwd=source, env=environment, check=True)
     return float(counts.read_text("utf-8").rpartition("summary:")[2])
 

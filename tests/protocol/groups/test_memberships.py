@@ -23,7 +23,6 @@ from gossipgroups.protocol.swim.probe import Purpose
 from tests.support.nodes import NOTHING, Quoted, Wire, a_node, a_record, an_id, delayed_updates
 
 ME, OTHER = 0, 1
-"""A node of an older release, whose leave records do not identify the join that they cancel."""
 
 
 class Side:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from math import inf
 
 from gossipgroups.config import Config
@@ -12,7 +11,6 @@ from gossipgroups.protocol.registers import GroupRegister
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.stats import Stats
 from gossipgroups.protocol.status import Status
-from gossipgroups.protocol.versions import PROTOCOL
 from gossipgroups.protocol.wire.codec import pack_payload, unpack_payload
 from gossipgroups.protocol.wire.messages import ANSWERED, Answer, Ask
 from tests.support.nodes import a_node, a_peer, a_record, an_id, number_of
@@ -28,10 +26,8 @@ def an_ask(number, slot=0):
 class Rig:
     """The messenger of node 0. Nodes 1 to `peers` each have one member in group "g", named "m1" and so on."""
 
-    def __init__(self, peers=1, version=PROTOCOL):
+    def __init__(self, peers=1):
         self.now = 0.0
-        self.version = version
-        """The protocol version of the peers."""
         self.state = State(an_id(0), forget_after=3600.0)
         self.stats = Stats()
         self.cut_off = set()
@@ -46,7 +42,7 @@ class Rig:
         return -inf if number_of(node_id) in self.cut_off else None
 
     def join(self, number):
-        self.state.merge(replace(a_node(number), protocols=self.version), self.now)
+        self.state.merge(a_node(number), self.now)
         self.state.merge(a_record("g", f"m{number}", number), self.now)
 
     def declare_dead(self, number):

@@ -10,7 +10,6 @@ import pytest
 
 from gossipgroups.protocol.messaging import answerer
 from gossipgroups.protocol.messaging.answerer import ACK_DELAY, MAX_CACHED_REPLIES
-from gossipgroups.protocol.versions import OLDEST_PROTOCOL, PROTOCOL
 from gossipgroups.protocol.wire.messages import (
     ANSWERED,
     BUSY,
@@ -65,19 +64,18 @@ def test_requests_are_served_in_any_order():
 
 
 @pytest.mark.parametrize(
-    ("slot", "size", "version", "is_withheld"),
+    ("slot", "size", "is_withheld"),
     [
-        (SLOTS - 1, SMALL_REPLY + 1, PROTOCOL, True),
-        (SLOTS - 1, SMALL_REPLY, PROTOCOL, False),
-        (3, MAX_MESSAGE // 4 + 1, PROTOCOL, True),
-        (3, MAX_MESSAGE // 4, PROTOCOL, False),
-        (0, MAX_MESSAGE, PROTOCOL, False),
-        (1, MAX_MESSAGE, OLDEST_PROTOCOL, False),
+        (SLOTS - 1, SMALL_REPLY + 1, True),
+        (SLOTS - 1, SMALL_REPLY, False),
+        (3, MAX_MESSAGE // 4 + 1, True),
+        (3, MAX_MESSAGE // 4, False),
+        (0, MAX_MESSAGE, False),
     ],
-    ids=["large", "small", "above its share", "its share", "first slot", "asker that cannot fetch"],
+    ids=["large", "small", "above its share", "its share", "first slot"],
 )
-def test_reply_that_is_too_large_for_its_slot_waits_to_be_fetched(slot, size, version, is_withheld):
-    rig = Rig(version=version)
+def test_reply_that_is_too_large_for_its_slot_waits_to_be_fetched(slot, size, is_withheld):
+    rig = Rig()
     rig.receive(1, an_ask(1, slot))
     (request,) = rig.messenger.take_incoming()
     rig.messenger.reply(request, ANSWERED, bytes(size))

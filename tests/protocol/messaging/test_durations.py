@@ -11,7 +11,7 @@ QUICK, SLOW = 0.1, 3.0
 
 
 def expected_after(durations):
-    link = Link(b"node", timeout=0.5, path=Path(0.1), needs_order=False)
+    link = Link(b"node", timeout=0.5, path=Path(0.1))
     for seconds in durations:
         link.record_duration("handler", seconds)
     return link.expected_duration("handler")

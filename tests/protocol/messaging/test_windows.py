@@ -5,7 +5,6 @@ from hypothesis import strategies as st
 
 from gossipgroups.protocol.messaging.congestion import INITIAL_WINDOW
 from gossipgroups.protocol.messaging.link import SHARED_SLOTS
-from gossipgroups.protocol.versions import OLDEST_PROTOCOL
 from gossipgroups.protocol.wire.messages import ANSWERED, MAX_MESSAGE, READY, WORKING, Answer, Ask
 from tests.protocol.messaging.support import MIN_TIMEOUT, Rig
 from tests.support.nodes import a_peer
@@ -69,16 +68,6 @@ def test_one_request_is_repeated_after_a_timeout_and_the_others_follow_its_answe
     assert len(repeated) == 1
     repeated += exchange(rig, repeated)
     assert [ask.number for ask in repeated] == [ask.number for ask in lost]
-
-
-def test_node_of_the_last_release_gets_one_request_at_a_time_in_order():
-    rig = Rig(version=OLDEST_PROTOCOL)
-    flight, numbers = ask_many(rig, 20, b"value"), []
-    while flight:
-        (ask,) = flight
-        numbers.append(ask.number)
-        flight = exchange(rig, flight)
-    assert numbers == list(range(1, 21))
 
 
 def test_replies_are_fetched_in_a_slow_start_of_their_own_before_further_requests():
