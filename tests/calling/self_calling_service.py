@@ -1,5 +1,7 @@
-"""A service that keeps calling its own group, for this release and for 0.11.0. Its arguments are a URL and
-its member's id. It prints a line of JSON for each order that it sends or receives, and ends on SIGTERM.
+"""A service that keeps calling its own group, on this release or the previous one.
+
+Its arguments are a URL and its member's id. It prints a line of JSON for each order that it sends or
+receives, and ends on SIGTERM.
 """
 
 import asyncio

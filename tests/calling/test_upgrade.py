@@ -1,4 +1,4 @@
-"""Real processes of a service with a key roll from 0.11.0, whose calls are plain, and then rotate the key."""
+"""Real processes of a service with a key roll from the previous release, and then rotate the key."""
 
 import sys
 from collections import Counter
@@ -13,7 +13,7 @@ from gossipgroups.calling.rules.choice import SEALED_PORT
 from gossipgroups.calling.tls.keychain import REMOVAL_GRACE
 from tests.calling.sealed import NEW, OLD
 from tests.support.process import Process
-from tests.support.releases import PRESENT, Release
+from tests.support.releases import PRESENT, PREVIOUS_RELEASE, Release
 from tests.support.waiting import LIMIT, wait_until
 
 SERVICE = Path(__file__).with_name("self_calling_service.py")
@@ -44,15 +44,14 @@ class Service(ExitStack):
         assert status == 0, errors
 
     def wait_for_calls(self):
-        """Wait for a new reply to each process from each member that it can call."""
+        """Wait for a new reply to each process from each member."""
 
         def missing():
             return [
                 (caller, member)
                 for caller, process in self.running.items()
                 for member in self.running
-                if (caller.startswith("new") or member.startswith("old"))
-                and not any(reply.get("member") == member for reply in process.records()[marks[caller] :])
+                if not any(reply.get("member") == member for reply in process.records()[marks[caller] :])
             ]
 
         marks = {name: len(process.records()) for name, process in self.running.items()}
@@ -69,7 +68,7 @@ def test_service_that_calls_its_own_group_upgrades_and_rotates_without_losing_a_
         expected = {tuple(key.id for key in ring)}
         wait_until(lambda: {node.key_ids for node in service.seed.nodes() if node.status.live} == expected)
 
-    keys, released = KeyFile(tmp_path / "cluster.keys"), Release.from_git("962a4ab7")
+    keys, released = KeyFile(tmp_path / "cluster.keys"), Release.from_git(PREVIOUS_RELEASE)
     keys.write(KeyRing([OLD]))
     with Service(keys.path) as service:
         for number in range(3):

@@ -45,7 +45,6 @@ def caller(release, seed="", callers=1):
 
 @pytest.mark.parametrize("is_owner_old", [True, False])
 def test_waiting_call_ends_beside_the_previous_release(is_owner_old):
-    """An old waiter cannot learn of a return, so it must get the job. Its claim has no fingerprint."""
     released = Release.from_git(PREVIOUS_RELEASE)
     first, second = (released, PRESENT) if is_owner_old else (PRESENT, released)
     with caller(first, callers=2) as read_owner:
@@ -54,5 +53,4 @@ def test_waiting_call_ends_beside_the_previous_release(is_owner_old):
         with caller(second, address) as read_waiter:
             read_waiter()
             assert read_owner() == "migrated"
-            expected = ["None"] if is_owner_old else ["runs", "migrated"]
-            assert [read_waiter() for _ in expected] == expected
+            assert read_waiter() == "None"

@@ -71,7 +71,7 @@ def test_busy_process_stays(checker):
 
 @pytest.mark.parametrize("old", [set(), {0, 1}], ids=["no old node", "two old peers"])
 def test_process_that_becomes_busy_just_after_a_queue_stays(old):
-    """Its suspicion starts slow, so its first busy report must not be taken for a copy."""
+    """Its suspicion starts slow, so its first busy report must have a number that 0.12.0 does not ignore."""
     for seed in SEEDS:
         cluster = mixed(seed, old, RELIABLE_REPORTS)
         simulation, member = cluster.simulation, cluster.member
@@ -96,10 +96,10 @@ def start_patient_member(simulation, nodes):
     return [*others, simulation.start(address_of(nodes - 1), seeds=[address_of(0)], config=config)]
 
 
-def test_old_nodes_accept_a_node_that_advertises_its_silent_timeout():
+def test_old_nodes_wait_for_an_advertised_silent_timeout():
     cluster = Cluster(5, 0, start=start_patient_member)
     for other in cluster.others:
         assert len(other.node.state.live) == 5
         assert other.node.state.replica.digest == cluster.member.node.state.replica.digest
         assert not other.node.stats.refused
-    assert cluster.lose_machine() < LOSS_LIMIT  # an old node applies its own timeout, and the others follow
+    assert cluster.lose_machine() > 10

@@ -10,24 +10,23 @@ from gossipgroups.protocol.versions import OLDEST_RELEASE
 from tests.support.commands import invoke
 from tests.support.job_workers import Workers
 from tests.support.releases import CONFIG, Release, cluster
-from tests.support.waiting import LIMIT, wait_until
+from tests.support.waiting import LIMIT
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux reports closed ports to nodes")
 
-RELEASES = {"0.2.0": ("1eb9aff", None), "0.3.0": ("853ebcc", 4), "0.10.0": ("9a24505c", 4)}
-"""The commits, and the shards of their job. The checkout can decode only the claims of the last."""
+RELEASES = {"0.10.0": "9a24505c", "0.11.0": "962a4ab7"}
+SHARDS = 4
 FIX = f"install gossipgroups {OLDEST_RELEASE} there first"
 
 
 @pytest.fixture(params=RELEASES)
 def scene(request, tmp_path):
-    commit, shards = RELEASES[request.param]
-    with Workers(tmp_path, shards, 0.1, CONFIG) as workers:
-        yield workers, Release.from_git(commit), shards
+    with Workers(tmp_path, SHARDS, 0.1, CONFIG) as workers:
+        yield workers, Release.from_git(RELEASES[request.param])
 
 
 def test_start_is_refused_and_check_names_the_node(scene, tmp_path):
-    workers, outdated, shards = scene
+    workers, outdated = scene
     workers.start("old", outdated)
     workers.wait_until_divided()
 
@@ -43,24 +42,20 @@ def test_start_is_refused_and_check_names_the_node(scene, tmp_path):
         assert (result.exit_code, wrong["cause"]) == (1, "version")
         assert FIX in wrong["text"]
     assert FIX in invoke("jobs", "--cluster", tmp_path.name, "--seeds", ready["address"]).stderr
-    if shards:  # a release without claims cannot list its jobs
-        listing = invoke("jobs", "--cluster", tmp_path.name)
-        assert (listing.exit_code, "old" in listing.stdout) == (0, True)
+    listing = invoke("jobs", "--cluster", tmp_path.name)
+    assert (listing.exit_code, "old" in listing.stdout) == (0, True)
 
 
 def test_jobs_pause_beside_a_node_that_joins_later(scene, tmp_path):
-    workers, outdated, shards = scene
+    workers, outdated = scene
     workers.start("new")
     workers.wait_until_divided()
 
     for end in (workers.stop, workers.kill):
         workers.start("old", outdated)
-        if shards:
-            workers.wait_until_divided({"old": shards, "new": 0})
-            listing = invoke("jobs", "--json", "--cluster", tmp_path.name, "--ask", "new")
-            assert FIX in json.loads(listing.stdout)[0]["problem"]
-        else:  # without claims, the old process runs the job only if it is the hash owner
-            wait_until(lambda: all(run["name"] == "old" for run in workers.runs()), "the job is paused")
+        workers.wait_until_divided({"old": SHARDS, "new": 0})
+        listing = invoke("jobs", "--json", "--cluster", tmp_path.name, "--ask", "new")
+        assert FIX in json.loads(listing.stdout)[0]["problem"]
         end("old")
         workers.wait_until_divided()
 
@@ -71,8 +66,7 @@ def test_jobs_pause_beside_a_node_that_joins_later(scene, tmp_path):
     ]
     assert [FIX in record["message"] for record in errors] == [True, True]
     assert not [record for record in workers.select("warning", name="new") if "invalid" in record["message"]]
-    # A release without claims starts its job at once, whatever the checkout does.
-    assert not (shards and workers.overlaps())
+    assert not workers.overlaps()
 
 
 def test_start_is_refused_although_digests_never_match(tmp_path):

@@ -239,6 +239,11 @@ def test_breach_fails_only_its_own_check(check):
     assert (verdict.outcome, list(verdict.violations)) == (Outcome.VIOLATED, [check])
 
 
+def test_old_workers_that_have_quorums_must_run_a_job_once():
+    verdict = judge(BREACHES["runs_once"], lambda s: s.lines[0].settings.update(is_mixed=True))
+    assert [check.__name__ for check in verdict.violations] == ["runs_once"]
+
+
 @pytest.mark.parametrize(("name", "excuse"), EXCUSES)
 def test_documented_exception_is_no_violation(name, excuse):
     verdict = judge(BREACHES[name], excuse)
