@@ -165,7 +165,12 @@ def find_keys(source: KeySource | str | os.PathLike[str]) -> KeySource:
         raise InvalidValue(
             "'keys' must not be empty; specify a key file or 'env:NAME', or 'plain' to disable encryption"
         )
-    if source == NO_KEYS and not os.path.isfile(NO_KEYS):  # keys in a file of that name must not be dropped
+    if source == NO_KEYS:
+        if os.path.isfile(NO_KEYS):  # a guess could turn encryption off, or split the cluster
+            raise InvalidValue(
+                "'keys' is 'plain', which disables encryption, but the working directory has a file of that "
+                "name; write './plain' to use the file, or remove it"
+            )
         return NO_KEYS
     if isinstance(source, str) and source.startswith(ENVIRONMENT):
         name = source.removeprefix(ENVIRONMENT)

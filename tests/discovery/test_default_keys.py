@@ -94,10 +94,12 @@ def test_plain_allows_any_address_without_encryption_or_warnings(file, caplog):
     assert not [record for record in caplog.records if record.levelname != "INFO"]
 
 
-def test_key_file_named_plain_is_still_read(tmp_path, monkeypatch):
+def test_key_file_named_plain_needs_its_directory(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     KeyFile("plain").write(ring := KeyRing([Key.generate(os.urandom)]))
-    with get_coordinator("gossip://?keys=plain") as coordinator:
+    with pytest.raises(InvalidValue, match=r"write '\./plain'"):
+        get_coordinator("gossip://?keys=plain").start()
+    with get_coordinator("gossip://?keys=./plain") as coordinator:
         assert coordinator.node.key_ids == ring.ids
 
 
