@@ -10,10 +10,8 @@
 __lazy_modules__ = ["gossipgroups.api.asyncio_bridge"]
 
 import os
-import sys
 from collections.abc import Callable, Collection, Coroutine, Generator, Mapping
 from dataclasses import replace
-from functools import cache
 from typing import TYPE_CHECKING, Any, Never, NoReturn
 
 from gossipgroups.api.arguments import Name, Recipients, check_group, settings_of
@@ -33,7 +31,6 @@ from gossipgroups.errors import CoordinatorClosed, InvalidValue, hides_variables
 from gossipgroups.ownership import OwnedKey
 from gossipgroups.process.futures import Future
 from gossipgroups.process.logs import logger
-from gossipgroups.process.stacks import describe_frames
 from gossipgroups.protocol.ids import check_name
 from gossipgroups.protocol.keys import Key
 from gossipgroups.protocol.snapshot import MemberInfo
@@ -123,8 +120,8 @@ class Request[T](Coroutine[Any, Any, T]):
 
         def __eq__(self, other: object) -> bool:
             if isinstance(other, Collection | int | float):
-                _warn_of_comparison(describe_frames([sys._getframe(1)]))
-            return NotImplemented  # an error would break released programs
+                raise TypeError(f"a Request never equals its result; {_READ_IT_FIRST}")
+            return NotImplemented
 
         __hash__ = object.__hash__
 
@@ -188,11 +185,6 @@ class Request[T](Coroutine[Any, Any, T]):
         self._is_read = True
         if self._unread is not None:
             self._unread.is_read = True
-
-
-@cache  # once for each place
-def _warn_of_comparison(place: str) -> None:
-    logger.warning(f"a Request never equals its result, at %(stack)s; {_READ_IT_FIRST}", stack=place)
 
 
 def _untracked[T](future: Future[T]) -> Request[T]:

@@ -1,6 +1,7 @@
 """What a new user's mistakes produce, and what objects show in an interpreter."""
 
 import asyncio
+import operator
 import textwrap
 import time
 from dataclasses import make_dataclass
@@ -39,15 +40,16 @@ def test_request_that_is_used_as_its_result_names_await(coordinator):
     assert request.get("5s") == {"load": 3}
 
 
-def test_request_that_is_compared_with_a_result_is_reported_once(coordinator, caplog):
+def test_request_that_is_compared_with_a_result_names_await(coordinator):
     request, other = coordinator.get_members("g"), coordinator.get_groups()
     assert request in {other, request}
     assert request not in [None, other]
-    assert caplog.messages == []
-    assert all(request != members for members in ({"a"}, set()))
-    (record,) = caplog.records
-    assert "await the request" in record.message
-    assert record.stack.startswith(__file__)
+    for result in ({"a"}, set(), 3, True):
+        for compare in (operator.eq, operator.ne):
+            with pytest.raises(TypeError, match="await the request"):
+                compare(request, result)
+            with pytest.raises(TypeError, match="await the request"):
+                compare(result, request)
 
 
 def test_blocking_get_in_the_event_loop_is_reported_once(caplog):
