@@ -39,9 +39,12 @@ def inspect_callable(function: Callable[..., object], *, follow_wrapped: bool = 
     info = CallableInfo(name_of(function))
     with suppress(Exception):
         # `inspect` would misread the flags of a mock that has a function as its spec.
-        if isinstance(getattr(getattr(_without_partials(function), "__code__", None), "co_flags", 0), int):
+        flags = getattr(getattr(_without_partials(function), "__code__", None), "co_flags", 0)
+        if isinstance(flags, int):
             info.is_async = inspect.iscoroutinefunction(function)
-            info.is_generator = inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function)
+            has_yield = inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function)
+            # With `types.coroutine`, the result is awaitable.
+            info.is_generator = has_yield and not flags & inspect.CO_ITERABLE_COROUTINE
     with suppress(Exception):  # many extension functions have no signature
         # Annotations may use names that exist only for type checkers, so they must not be evaluated.
         info.signature = inspect.signature(

@@ -11,7 +11,6 @@ from typing import Any, TypeGuard
 
 from gossipgroups.errors import InvalidValue, shortened
 from gossipgroups.introspection import inspect_callable
-from gossipgroups.process.logs import logger
 
 
 def check_signature(function: Callable[..., object], what: str, *arguments: str) -> None:
@@ -34,14 +33,11 @@ def require_sync(function: Callable[..., object], what: str, advice: str) -> Non
         raise InvalidValue(f"{what} {info.name} is async; {advice}")
 
 
-def warn_of_wrong_parameters(callback: Callable[..., object]) -> None:
-    """Warn unless a callback takes an event. An error would keep released programs from starting."""
+def check_callback(callback: Callable[..., object]) -> None:
+    """Raise `InvalidValue` unless a call with an event would run this callback."""
+    check_signature(callback, "callback", "an event")
     if (info := inspect_callable(callback)).is_generator:
-        logger.warning("callback %(callback)s will never run; remove its 'yield'", callback=info.name)
-    try:
-        check_signature(callback, "callback", "the event")
-    except InvalidValue as error:
-        logger.warning("%(error)s", error=error, callback=info.name)
+        raise InvalidValue(f"callback {info.name} would never run; remove its 'yield'")
 
 
 def is_unstarted(result: object) -> bool:

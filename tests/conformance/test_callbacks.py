@@ -3,6 +3,7 @@
 import asyncio
 import sys
 import threading
+import types
 from collections.abc import Coroutine
 from contextvars import ContextVar
 
@@ -77,18 +78,32 @@ async def test_watch_group_reports_the_members_and_then_every_change(host):
 
 
 @on(Host)
-async def test_callback_with_wrong_parameters_is_added_with_a_warning(host, caplog):
+async def test_callback_with_wrong_parameters_is_refused(host):
     def on_change(group, member):
         pass
 
     (a,) = await host.start("a")
     for method in ("watch_group", "watch_join_group", "watch_leave_group"):
         getattr(a, method)("g", print)
-        getattr(a, method)("g", on_change)
-        getattr(a, f"un{method}")("g", on_change)
-    assert caplog.text.count("has the wrong parameters") == 3
-    a.watch_group("g", lambda event: (yield))
-    assert "will never run" in caplog.text
+        with pytest.raises(gg.InvalidValue, match="on_change has the wrong parameters"):
+            getattr(a, method)("g", on_change)
+        with pytest.raises(gg.WatchCallbackNotFound):
+            getattr(a, f"un{method}")("g", on_change)
+    with pytest.raises(gg.InvalidValue, match="would never run"):
+        a.watch_group("g", lambda event: (yield))
+
+
+@on(EventLoop)
+async def test_generator_that_is_marked_as_a_coroutine_is_a_callback(host):
+    @types.coroutine
+    def note(event):
+        members.append(event.member_id)
+        yield from ()
+
+    (a,), members = await host.start("a"), []
+    a.watch_join_group("g", note)
+    await a.join_group("g", create=True)
+    await host.until(lambda: members == ["a"])
 
 
 @on(Threads, but=Polled)
