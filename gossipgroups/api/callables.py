@@ -42,11 +42,6 @@ def check_callback(callback: Callable[..., object]) -> None:
 
 def is_unstarted(result: object) -> bool:
     """Return whether a result may do nothing until it is awaited, unlike a task or a `Request`."""
-    return inspect.isawaitable(result) and not hasattr(result, "done") and not _is_anyio_task(result)
-
-
-def is_unstarted_in_trio(result: object) -> bool:
-    """Like `is_unstarted`, but `done` must be a method: trio has always awaited results with such a field."""
     has_done_method = callable(getattr(result, "done", None))
     return inspect.isawaitable(result) and not has_done_method and not _is_anyio_task(result)
 

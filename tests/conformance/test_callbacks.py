@@ -11,7 +11,7 @@ import anyio
 import pytest
 
 import gossipgroups as gg
-from tests.conformance.hosts import CONFIG, Asyncio, EventLoop, Host, Polled, Threads, Trio, on
+from tests.conformance.hosts import CONFIG, Asyncio, EventLoop, Host, Polled, Threads, on
 
 
 def joined(member, group="g"):
@@ -402,7 +402,7 @@ async def test_task_that_a_callback_starts_is_not_awaited(host):
         tasks.cancel_scope.cancel()
 
 
-@on(Trio)
+@on(EventLoop)
 async def test_awaitable_with_a_field_named_done_is_awaited(host):
     async def note():
         notes.append("awaited")

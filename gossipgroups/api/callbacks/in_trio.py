@@ -6,7 +6,7 @@ from functools import partial
 
 import trio
 
-from gossipgroups.api.callables import is_exception, is_unstarted_in_trio
+from gossipgroups.api.callables import is_exception, is_unstarted
 from gossipgroups.api.callbacks.awaiting import AwaitQueues
 from gossipgroups.api.callbacks.dispatcher import Dispatcher
 from gossipgroups.api.callbacks.watchdog import warn_of_unfinished_callback
@@ -20,7 +20,7 @@ async def serve_in_trio(dispatcher: Dispatcher, nursery: trio.Nursery, cleanup_t
     trio cannot abandon a task, so a callback that outlasts `cleanup_timeout` is reported, and still awaited.
     """
     token = trio.lowlevel.current_trio_token()
-    queues = AwaitQueues(dispatcher, nursery.start_soon, trio.sleep, is_unstarted_in_trio, is_exception)
+    queues = AwaitQueues(dispatcher, nursery.start_soon, trio.sleep, is_unstarted, is_exception)
     try:
         while True:
             ready = trio.Event()
