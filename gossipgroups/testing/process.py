@@ -150,8 +150,7 @@ class Process:
     def set_signal_handler(self, number: int, handler: Any) -> Any:
         """Act as `signal.signal`."""
         previous, self.signal_handlers[number] = self.signal_handlers[number], handler
-        # Released tests without the option rely on the cancellation.
-        if self.network._has_sockets and not self._was_stopped:
+        if not self._was_stopped:
             self._main.shield = any(map(is_custom_handler, self.signal_handlers.values()))
         return previous
 

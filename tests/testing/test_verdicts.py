@@ -109,7 +109,7 @@ def test_signal_handlers_do_not_outlive_the_schedule(number):
     async def program(host):
         signal.signal(number, lambda *_: received.append(host))
         signal.raise_signal(number)
-        await idle(host)
+        await asyncio.sleep(1)  # it ends before the stop, which would call the handler again
 
     Schedule(HOSTS).play(program, backend="asyncio", within=1)
     assert sorted(received) == list(HOSTS)
@@ -166,7 +166,7 @@ def test_signal_that_a_spy_passes_on_reaches_only_its_program(module, name, in_t
             os.kill(os.getpid(), signal.SIGTERM)
         else:
             signal.raise_signal(signal.SIGTERM)
-        await idle(host)
+        await asyncio.sleep(1)  # it ends before the stop, which would call the handler again
 
     def play():
         Schedule(HOSTS).play(program, backend="asyncio", within=1)

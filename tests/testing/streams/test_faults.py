@@ -438,7 +438,8 @@ def test_advice_for_a_thread_with_a_timer_suits_simulated_sockets():
 @pytest.mark.long
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 @pytest.mark.parametrize("library", [asyncio, trio])
-def test_stop_reaches_a_handler_and_its_signal_ends_only_that_program(library, number):
+@pytest.mark.parametrize("sockets", [True, False])
+def test_stop_reaches_a_handler_and_its_signal_ends_only_that_program(sockets, library, number):
     log = []
 
     async def program(host):
@@ -455,7 +456,7 @@ def test_stop_reaches_a_handler_and_its_signal_ends_only_that_program(library, n
         return log == [("server", number), ("server", "drained")]
 
     schedule = Schedule(HOSTS, (Pause("server"), Wait(1), Stop("server")))
-    schedule.play(program, backend=library.__name__, sockets=True, after_calm=only_the_server_has_ended)
+    schedule.play(program, backend=library.__name__, sockets=sockets, after_calm=only_the_server_has_ended)
 
 
 async def test_signal_reaches_trio_receiver_of_a_schedule_in_an_async_test():
