@@ -17,7 +17,6 @@ from gossipgroups.protocol.anti_entropy import (
     HASH_SCAN_RATE,
     LISTINGS_PER_TURN,
     MAX_QUEUED_REQUESTS,
-    OWN_REPAIRS_IN_A_ROW,
     REPLY_BURST,
     REPLY_RATE,
     Reconciler,
@@ -610,32 +609,6 @@ def test_reply_is_in_flight_for_one_round_trip_to_its_receiver(request_, round_t
     assert side.reconciler.has_reply_in_flight(a_peer(2), 0.99 * seconds)
     assert not side.reconciler.has_reply_in_flight(a_peer(2), seconds)
     assert not side.reconciler.has_reply_in_flight(a_peer(3), 0.0)
-
-
-def _serves_crossing_request(side, peer, own_repairs):
-    for _ in range(own_repairs):
-        side.now += 1
-        assert side.reconciler.start(peer, side.now)
-    side.send()
-    side.reconciler.on_crossing_request(peer, Buckets(0, b""))
-    return bool(side.send())
-
-
-@pytest.mark.parametrize("first_ignored", [2, 3], ids=["the same peer", "a peer that never asks again"])
-def test_crossing_request_is_served_after_each_series_of_own_repairs(first_ignored):
-    side = Side(1, [a_node(1)])
-    for _ in range(2):
-        assert not _serves_crossing_request(side, a_peer(first_ignored), own_repairs=0)
-        assert not _serves_crossing_request(side, a_peer(2), own_repairs=OWN_REPAIRS_IN_A_ROW - 1)
-        assert _serves_crossing_request(side, a_peer(2), own_repairs=1)
-
-
-@pytest.mark.parametrize(("served", "is_still_due"), [(2, False), (3, True)])
-def test_only_serving_the_ignored_peer_cancels_its_turn(served, is_still_due):
-    side = Side(1, [a_node(1)])
-    assert not _serves_crossing_request(side, a_peer(2), own_repairs=0)
-    side.receive(a_peer(served), [Buckets(0, b"")])
-    assert _serves_crossing_request(side, a_peer(2), own_repairs=OWN_REPAIRS_IN_A_ROW) == is_still_due
 
 
 def test_hashes_of_only_a_few_peers_are_compared_in_one_turn():
