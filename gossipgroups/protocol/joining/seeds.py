@@ -6,6 +6,8 @@ port. The node that last replied there counts as that seed.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.ids import WILDCARD_ID, Address, NodeId
 from gossipgroups.protocol.joining.phases import StartPhase
@@ -27,6 +29,8 @@ class SeedList:
         self._live = live
         self._start = start
         self.addresses: tuple[Address, ...] = ()
+        self.in_order: list[Address] = []
+        """The same addresses, in an order that does not change with each answer of a name server."""
         self.own_address: Address = own
         """The address that this node advertises."""
         self._own_addresses = {own}
@@ -49,7 +53,7 @@ class SeedList:
             # A registry may briefly list nobody, or only its caller, which would look like a cold start.
             addresses = tuple(dict.fromkeys(self.addresses + addresses))
         has_new = not set(addresses).issubset(self.addresses)
-        self.addresses = addresses
+        self.addresses, self.in_order = addresses, sorted(addresses)
         self._refused &= set(addresses)
         self._live_seeds = {}
         self._replied = {seed: self._replied[seed] for seed in addresses if seed in self._replied}
@@ -135,10 +139,10 @@ class SeedList:
         register = self._replica.nodes.get(node_id)
         return register is not None and (register.address in self.addresses or self.has_replied(node_id))
 
-    def live_nodes(self) -> list[NodeId]:
-        """Return the live nodes for which `is_seed` holds."""
-        nodes, addresses, replied = self._replica.nodes, set(self.addresses), set(self._replied.values())
-        return [one for one in self._live.ids if one in replied or nodes[one].address in addresses]
+    @property
+    def repliers(self) -> Iterable[NodeId]:
+        """The nodes that were the last to reply at some seed address."""
+        return self._replied.values()
 
     def has_replied(self, node_id: NodeId) -> bool:
         """Return whether a node was the last to reply at some seed address."""

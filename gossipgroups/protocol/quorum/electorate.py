@@ -6,16 +6,20 @@ lease until then. Its claims last for that lease and its cleanup, and its vote f
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator
+from itertools import chain, filterfalse
 from math import inf
 
 from gossipgroups.config import Config
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.quorum.absent import AbsentNode
 from gossipgroups.protocol.quorum.exits import Exits
-from gossipgroups.protocol.quorum.lease import LEASE_PERIODS, Hosts
+from gossipgroups.protocol.quorum.hosts import Hosts
+from gossipgroups.protocol.quorum.lease import LEASE_PERIODS, NodesByHost
 from gossipgroups.protocol.quorum.standing import Absence, ClaimRecords, Tally
 from gossipgroups.protocol.quorum.workers import Workers
+from gossipgroups.protocol.registers import NodeRegister
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.status import Status
 
@@ -31,6 +35,8 @@ class Electorate:
 
     def __init__(self, state: State, workers: Workers, exits: Exits, config: Config) -> None:
         self.absent: dict[NodeId, AbsentNode] = {}
+        self.hosts = Hosts()
+        """The live nodes, as of the witness's last step."""
         self._lease_time = LEASE_PERIODS * config.probe_period
         self.hold_time = self._lease_time + config.drain_timeout
         """For how long an outvoted worker's claims stay in force."""
@@ -64,18 +70,35 @@ class Electorate:
         elif node.node_id not in self._state.live and now < node.lost_at + self._doubt_timeout:
             self.absent[node.node_id] = node
 
-    def present(self) -> list[NodeId]:
-        """Return the live nodes, except those whose exit the failure detector has yet to find."""
-        return [node_id for node_id in self._state.live.ids if node_id not in self._exits]
+    def _exited(self) -> set[NodeId]:
+        """Return the live nodes whose exit the failure detector has yet to find. The others are *present*."""
+        return self._exits.node_ids & self.hosts.node_ids
 
-    def peers(self) -> list[NodeId]:
-        """Return the other present nodes, workers first. They follow this node's id, to spread the load."""
-        present = self.present()
-        position = present.index(self._state.me)
-        ring = present[position + 1 :] + present[:position]
-        return sorted(ring, key=lambda node_id: node_id not in self._workers.ids)
+    def peers(self, *, only_workers: bool = False) -> Iterator[NodeId]:
+        """Return the other present nodes, workers first. They follow this node's id, to spread the load.
 
-    def other_hosts(self) -> Hosts:
+        The result is lazy, because a large cluster has far more of them than most callers need.
+        """
+        ids = self._state.live.ids
+        position, is_worker = bisect_left(ids, self._state.me), self._workers.ids.__contains__
+        ring = ids[position + 1 :] + ids[:position]
+        ordered = chain(filter(is_worker, ring), filterfalse(is_worker, () if only_workers else ring))
+        return filterfalse(self._exits.node_ids.__contains__, ordered)
+
+    def watched_nodes(self) -> Iterator[NodeRegister]:
+        """Yield the nodes in other processes, with those first whose exits matter most."""
+        nodes, own_listener = self._state.replica.nodes, self._state.own.listener
+        # The exited ones come last. A new connection would show that they have not exited after all.
+        for node_id in chain(self.peers(), sorted(self._exited())):
+            if nodes[node_id].listener != own_listener:
+                yield nodes[node_id]
+
+    def has_remote_worker(self) -> bool:
+        """Return whether a present worker is on another host."""
+        nodes, own_host = self._state.replica.nodes, self._state.own.address.host
+        return any(nodes[node_id].address.host != own_host for node_id in self.peers(only_workers=True))
+
+    def other_hosts(self) -> NodesByHost:
         """Return the peers on other hosts, with those first that are the most likely to answer."""
         nodes, suspects = self._state.replica.nodes, self._state.live.suspects
         hosts: dict[str, list[NodeId]] = {}
@@ -96,24 +119,25 @@ class Electorate:
 
     def count(self) -> Tally:
         """Drop the absent nodes that have returned or exited, and count the votes."""
-        present, silent = self.present(), self.silent()
-        if self.absent:
-            self._drop_accounted_for()
+        hosts, exited, silent = self.hosts, self._exited(), self.silent()
+        self._drop_accounted_for()
         absent = tuple(self._absence_of(node) for node in self.absent.values())
         misses_worker = any(one.is_worker for one in absent) or not silent.isdisjoint(self._workers.ids)
+        vacated = hosts.with_only(exited)
+        absent_hosts = {one.address.host for one in absent}
+        lost_hosts = {host for host in absent_hosts if host not in hosts or host in vacated}
         return Tally(
-            voters=len(self.hosts_of(present) | {one.address.host for one in absent}),
-            reached=len(self.hosts_of(node_id for node_id in present if node_id not in silent)),
+            voters=len(hosts) - len(vacated) + len(lost_hosts),
+            reached=len(hosts) - len(hosts.with_only(exited | silent)),
             has_all_workers=not misses_worker,
             absent=absent,
         )
 
     def _drop_accounted_for(self) -> None:
         live, nodes = self._state.live, self._state.replica.nodes
-        taken = {nodes[node_id].address for node_id in live.ids}
         for node_id, node in list(self.absent.items()):
             has_left = node_id in nodes and nodes[node_id].status is Status.LEFT
-            if has_left or node_id in live or node_id in self._exits or node.address in taken:
+            if has_left or node_id in live or node_id in self._exits or self.hosts.nodes_at(node.address):
                 del self.absent[node_id]
 
     def follow_majority(self, tally: Tally, has_lease: bool, now: float) -> None:
@@ -136,7 +160,7 @@ class Electorate:
 
     def _lacks_live_majority(self, tally: Tally) -> bool:
         """Return whether this side would lack a majority even if all suspects refuted."""
-        return 2 * len(self.hosts_of(self.present())) <= tally.voters
+        return 2 * (len(self.hosts) - len(self.hosts.with_only(self._exited()))) <= tally.voters
 
     def retire(self, tally: Tally, now: float) -> bool:
         """Drop the absent nodes whose votes have ended, and return whether there were any."""

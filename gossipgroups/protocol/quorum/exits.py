@@ -10,7 +10,7 @@ itself, because in a scale-down the other witnesses exit too.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, KeysView
 from dataclasses import dataclass, field
 from itertools import islice
 from math import inf
@@ -30,6 +30,8 @@ RETRY_DELAY = 1.0
 @dataclass(eq=False, repr=False, slots=True)
 class _Watch:
     node_ids: list[NodeId] = field(default_factory=list)
+    target: NodeRegister | None = None
+    """A live node of the process, if it has one."""
     attempt: Attempt | None = None
     """The connection, while it is pending or open."""
     opened_at: float = inf
@@ -47,7 +49,7 @@ class Exits:
         self.wanted: tuple[Attempt, ...] = ()
         """The connections that the transport should open and maintain."""
         self.deadline = inf
-        """When `watch` must be called again."""
+        """When `connect` must be called again."""
         self._is_authentic = is_authentic
         self._ping = ping
         self._watches: dict[Address, _Watch] = {}
@@ -57,6 +59,11 @@ class Exits:
 
     def __contains__(self, node_id: NodeId) -> bool:
         return node_id in self._exited_at
+
+    @property
+    def node_ids(self) -> KeysView[NodeId]:
+        """The nodes that are known to have exited."""
+        return self._exited_at.keys()
 
     def add(self, node_ids: Iterable[NodeId], now: float) -> None:
         """Record that these nodes have exited."""
@@ -84,7 +91,7 @@ class Exits:
         """Return whether a node's watch is open."""
         return any(node_id in watch.node_ids for watch in self._watches.values() if watch.opened_at < inf)
 
-    def watch(self, live: Iterable[NodeRegister], absent: Iterable[NodeId], now: float) -> None:
+    def choose(self, live: Iterable[NodeRegister], absent: Iterable[NodeId]) -> None:
         """Watch the first of these live nodes, and keep the open watches of the absent ones.
 
         The closure of a connection can arrive after the closed port that has caused the death.
@@ -96,33 +103,40 @@ class Exits:
             for listener, watch in before.items()
             if watch.opened_at < inf and not missed.isdisjoint(watch.node_ids)
         }
-        for listener, nodes in islice(_by_listener(live).items(), MAX_WATCHES):
+        for watch in self._watches.values():
+            watch.target = None
+        for listener, nodes in _first_processes(live).items():
             watch = self._watches[listener] = before.get(listener) or _Watch()
-            watch.node_ids = [*sorted(missed.intersection(watch.node_ids)), *(one.node_id for one in nodes)]
-            if watch.attempt is None:
-                self._open(watch, listener, nodes[0], now)
+            watch.node_ids = [*filter(missed.__contains__, watch.node_ids), *(one.node_id for one in nodes)]
+            watch.target = nodes[0]
+
+    def connect(self, now: float) -> None:
+        """Open the chosen watches that are due, and update `wanted` and `deadline`."""
+        self.deadline = inf
+        for listener, watch in self._watches.items():
+            if watch.attempt is None and watch.target is not None:
+                if watch.retry_at <= now or watch.pings:
+                    self._open(watch, listener, watch.target, now)
+                if watch.attempt is None:
+                    self.deadline = min(self.deadline, watch.retry_at)
         wanted = tuple(watch.attempt for watch in self._watches.values() if watch.attempt is not None)
         if wanted != self.wanted:
             self.wanted = wanted
-        closed = (watch for watch in self._watches.values() if watch.attempt is None)
-        self.deadline = min((watch.retry_at for watch in closed), default=inf)
 
     def _open(self, watch: _Watch, listener: Address, node: NodeRegister, now: float) -> None:
-        """Connect if that is due. Without keys, a register could point anywhere, so a ping goes first."""
-        is_due = watch.retry_at <= now
-        if not self._is_authentic(node.peer):
-            if is_due:
-                self._ping(node.node_id, now)
-                watch.retry_at, watch.pings = now + _delay_after(watch.pings), watch.pings + 1
-        elif is_due or watch.pings:
+        """Connect to a verified address. Without keys, a register could point anywhere, so ping it first."""
+        if self._is_authentic(node.peer):
             self._attempts += 1
             watch.attempt = Attempt(
                 listener, self._attempts, is_marked=node.is_listener_marked, is_watch=True
             )
             watch.pings = 0
+        elif watch.retry_at <= now:
+            self._ping(node.node_id, now)
+            watch.retry_at, watch.pings = now + _delay_after(watch.pings), watch.pings + 1
 
     def changed(self, attempt: Attempt, change: TcpEvent, now: float) -> None:
-        """Handle an event on a watch. Call `watch` afterwards."""
+        """Handle an event on a watch. Call `connect` afterwards."""
         watch = self._watches.get(attempt.listener)
         if watch is None or watch.attempt != attempt:
             return
@@ -144,9 +158,12 @@ def _delay_after(failures: int) -> float:
     return backoff(failures, initial=RETRY_DELAY, maximum=MAX_BACKOFF)
 
 
-def _by_listener(nodes: Iterable[NodeRegister]) -> dict[Address, list[NodeRegister]]:
+def _first_processes(nodes: Iterable[NodeRegister]) -> dict[Address, list[NodeRegister]]:
+    """Group the leading nodes by their listeners, of which there are at most `MAX_WATCHES`."""
     processes: dict[Address, list[NodeRegister]] = {}
     for node in nodes:
         if (listener := node.listener) is not None:
+            if len(processes) == MAX_WATCHES and listener not in processes:
+                break
             processes.setdefault(listener, []).append(node)
     return processes

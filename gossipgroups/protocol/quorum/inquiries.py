@@ -11,12 +11,14 @@ anyway, so further waiting would prevent nothing.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass
+from itertools import chain, filterfalse, islice
 from math import inf
 
 from gossipgroups.config import Config
 from gossipgroups.protocol.ids import NodeId, Peer
+from gossipgroups.protocol.joining.seeds import SeedList
 from gossipgroups.protocol.quorum.absent import AbsentNode, unpack_tags
 from gossipgroups.protocol.quorum.electorate import Electorate
 from gossipgroups.protocol.quorum.exits import MAX_WATCHES, Exits
@@ -53,6 +55,7 @@ class Inquiries:
         electorate: Electorate,
         workers: Workers,
         exits: Exits,
+        seeds: SeedList,
         outbox: Outbox,
         ack_timeout: Callable[[], float],
         config: Config,
@@ -63,6 +66,7 @@ class Inquiries:
         self._electorate = electorate
         self._workers = workers
         self._exits = exits
+        self._seeds = seeds
         self._outbox = outbox
         self._ack_timeout = ack_timeout
         self._period = config.probe_period
@@ -83,34 +87,44 @@ class Inquiries:
         """Return whether the node still adopts its peers' lists."""
         return now < self._new_until
 
-    def step(
-        self, peers: Sequence[NodeId], seeds: Collection[NodeId], has_majority: bool, now: float
-    ) -> None:
-        """Send the questions that are due. `peers` are the other live nodes that are not suspected."""
-        workers = [node_id for node_id in peers if node_id in self._workers.ids]
-        wanted = sorted(set(peers).intersection(seeds))[:MAX_SEEDS]
+    def step(self, has_majority: bool, now: float) -> None:
+        """Send the questions that are due."""
+        seeds = chain.from_iterable(map(self._electorate.hosts.nodes_at, self._seeds.in_order))
+        seeds = chain(seeds, self._seeds.repliers)
+        wanted = list(islice(filter(self._can_answer, seeds), MAX_SEEDS))
         if self.is_new(now):
-            wanted += workers[:MAX_WATCHES]
+            wanted += self._healthy_workers()
         for node_id in wanted:
             if node_id not in self._asked:
                 self._ask(node_id, now)
 
-        must_recheck = bool(workers and self._electorate.absent) and not has_majority
+        workers = self._healthy_workers() if self._electorate.absent and not has_majority else []
+        must_recheck = bool(workers)
         if must_recheck and now >= self._recheck_at:
             self._recheck_at, self._rechecks = now + RECHECK_PERIODS * self._period, self._rechecks + 1
             self._ask(workers[self._rechecks % len(workers)], now)
 
-        self._send(set(peers), now)
+        self._send(now)
         times = [min(question.send_at, question.ends_at) for question in self._open.values()]
         self.deadline = min([*times, self._recheck_at if must_recheck else inf])
+
+    def _can_answer(self, node_id: NodeId) -> bool:
+        """Return whether a node is a present peer, and is not suspected."""
+        live = self._state.live
+        is_healthy = node_id in live and node_id not in live.suspects and node_id not in self._exits
+        return is_healthy and node_id != self._state.me
+
+    def _healthy_workers(self) -> list[NodeId]:
+        workers = self._electorate.peers(only_workers=True)
+        return list(islice(filterfalse(self._state.live.suspects.__contains__, workers), MAX_WATCHES))
 
     def _ask(self, node_id: NodeId, now: float) -> None:
         self._asked.add(node_id)
         self._open.setdefault(node_id, _Question(now + GIVE_UP_PERIODS * self._period))
 
-    def _send(self, peers: Collection[NodeId], now: float) -> None:
+    def _send(self, now: float) -> None:
         for node_id, question in list(self._open.items()):
-            if now >= question.ends_at or node_id not in peers:
+            if now >= question.ends_at or not self._can_answer(node_id):
                 del self._open[node_id]
             elif now >= question.send_at:
                 question.send_at = now + max(self._ack_timeout(), MIN_RETRY_PERIODS * self._period)

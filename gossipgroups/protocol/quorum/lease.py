@@ -31,7 +31,7 @@ MAX_SILENT_SHARE = 1 / 8
 """The share of silent voters from which on they do not."""
 SPARE_PINGS = 2
 
-Hosts = Mapping[str, list[NodeId]]
+type NodesByHost = Mapping[str, list[NodeId]]
 """The live nodes on each of the other hosts."""
 
 
@@ -107,20 +107,21 @@ class Lease:
         """Drop a node that is no longer live."""
         self._acked_at.pop(node_id, None)
 
-    def step(self, tally: Tally, hosts: Hosts, workers: set[NodeId] | None, now: float) -> None:
-        """Renew the lease from the acks so far, and ping voters if it is due.
+    def count(self, tally: Tally, has_remote_worker: bool, now: float) -> None:
+        """Decide whether the lease depends on acks. `has_remote_worker` covers the absent workers too."""
+        if not self._needs_acks:
+            self._renew(now)
+        self._needs_acks = has_remote_worker and _needed(tally) > 0
+        self._trusts_streak = tally.voters - tally.reached < MAX_SILENT_SHARE * tally.voters
+
+    def step(self, tally: Tally, hosts: NodesByHost, workers: set[NodeId] | None, now: float) -> None:
+        """Renew a lease that is due from the acks so far, or else ping voters.
 
         `workers` is `None` if one of them is absent. The nodes in `hosts` are in order of preference.
         """
-        if not self._needs_acks:
-            self._renew(now)
         heard_at = {host: self._latest_ack(node_ids) for host, node_ids in hosts.items()}
-        needed = (tally.voters + 1) // 2 - 1  # half of the voters, without this node's own host
+        needed = _needed(tally)
         working = None if workers is None else [host for host in hosts if not workers.isdisjoint(hosts[host])]
-        self._needs_acks = needed > 0 and working != []
-        self._trusts_streak = tally.voters - tally.reached < MAX_SILENT_SHARE * tally.voters
-        if not self._needs_acks:
-            return
         if len(heard_at) >= needed:
             self._renew(sorted(heard_at.values(), reverse=True)[needed - 1])
         if working:
@@ -129,7 +130,12 @@ class Lease:
             self._ping_voters(hosts, heard_at, needed, working, now)
 
     def _ping_voters(
-        self, hosts: Hosts, heard_at: Mapping[str, float], needed: int, working: list[str] | None, now: float
+        self,
+        hosts: NodesByHost,
+        heard_at: Mapping[str, float],
+        needed: int,
+        working: list[str] | None,
+        now: float,
     ) -> None:
         """Ping about as many hosts as a renewal needs, and on a retry all that have not answered."""
         fresh_since = now - (RENEW_PERIODS - 1) * self._period
@@ -155,3 +161,8 @@ class Lease:
 
     def _latest_ack(self, node_ids: Iterable[NodeId]) -> float:
         return max(self._acked_at.get(node_id, -inf) for node_id in node_ids)
+
+
+def _needed(tally: Tally) -> int:
+    """Return how many other hosts make half of the voters, together with this node's own."""
+    return (tally.voters + 1) // 2 - 1

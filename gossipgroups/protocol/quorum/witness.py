@@ -48,22 +48,22 @@ class Witness:
         self.report = QuorumReport()
         self._state = state
         self._detector = detector
-        self._seeds = seeds
         self._config = config
         self._workers = Workers(state.replica, state.live)
         self.exits = Exits(is_authentic, self._ping)
         self._electorate = Electorate(state, self._workers, self.exits, config)
         self._lease = Lease(config.probe_period, self._ping)
+        ack_timeout = detector.prober.ack_timeout
         self._inquiries = Inquiries(
-            state, self._electorate, self._workers, self.exits, outbox, detector.prober.ack_timeout, config
+            state, self._electorate, self._workers, self.exits, seeds, outbox, ack_timeout, config
         )
         self._silent_seeds = SilentSeeds(seeds, config, started_at)
         self._memory = SEED_MEMORY
         """For how long the losses that this node sees can count."""
-        self._live = set(state.live.ids)
-        """The live nodes at the last step."""
-        self._live_version = state.live.version
-        self._workers.add(self._live)
+        state.live.changed = set()
+        self._add_live(state.live.ids)
+        self._have_nodes_changed = True
+        """Whether a node, or the set of workers, has changed since the last step."""
         self._address = state.own.address
         self._deadline = -inf
         self._stepped_at = -inf
@@ -99,13 +99,16 @@ class Witness:
             self._lease.begin(now)
             self._memory = inf
         self._workers.set_groups(groups)
-        self._deadline = -inf
+        self._deadline, self._have_nodes_changed = -inf, True
 
     def on_merged(self, register: Register) -> None:
         """Handle a register that has changed the replica."""
-        changes_workers = isinstance(register, MembershipRegister) and self._workers.on_record(register)
-        if changes_workers or isinstance(register, NodeRegister):
-            self._deadline = -inf
+        if isinstance(register, NodeRegister):
+            if register.node_id in self._electorate.hosts.node_ids:  # it may have moved
+                self._electorate.hosts.put(register.node_id, register.address)
+            self._deadline, self._have_nodes_changed = -inf, True
+        elif isinstance(register, MembershipRegister) and self._workers.on_record(register):
+            self._deadline, self._have_nodes_changed = -inf, True
 
     def on_probe_end(self, probe: Probe, is_acked: bool) -> None:
         """Handle the ack or the timeout of a probe."""
@@ -148,7 +151,7 @@ class Witness:
         """When `step` is due."""
         if self._state.own.status is Status.LEFT:
             return inf
-        if self._state.live.version != self._live_version:
+        if self._state.live.changed:
             return -inf
         return min(self._deadline, self._lease.next_step(self._stepped_at))
 
@@ -205,45 +208,53 @@ class Witness:
 
     def _follow_live_set(self, now: float) -> None:
         live, nodes = self._state.live, self._state.replica.nodes
-        if live.version == self._live_version:
+        if not live.changed:
             return
-        before, self._live, self._live_version = self._live, set(live.ids), live.version
-        for node_id in sorted(before - self._live):
+        changed, known = sorted(live.changed), self._electorate.hosts.node_ids
+        live.changed, self._have_nodes_changed = set(), True
+        for node_id in [node_id for node_id in changed if node_id in known and node_id not in live]:
             may_run = node_id in live.lost or self.exits.is_connected(node_id)
             if may_run and node_id in nodes:
                 self._electorate.absent[node_id] = self._electorate.describe(node_id, now, now + self._memory)
             elif node_id in nodes and nodes[node_id].status is Status.DEAD:
                 self.exits.add([node_id], now)  # for new peers, which may have had no watch yet
+            self._electorate.hosts.remove(node_id)
             self._workers.ids.discard(node_id)
             self._lease.forget(node_id)
             self._inquiries.forget(node_id)
-        for node_id in self._live - before:
+        new = [node_id for node_id in changed if node_id in live and node_id not in known]
+        for node_id in new:
             self.exits.refute(node_id, now)
-        self._workers.add(self._live - before)
+        self._add_live(new)
+
+    def _add_live(self, node_ids: list[NodeId]) -> None:
+        for node_id in node_ids:
+            self._electorate.hosts.put(node_id, self._state.replica.nodes[node_id].address)
+        self._workers.add(node_ids)
 
     def _count(self, now: float) -> Tally:
         """Count the votes, and apply the result to the lease and to the absent nodes."""
         tally = self._electorate.count()
         if self._workers.groups:
             misses_worker = any(one.is_worker for one in tally.absent)
-            workers = None if misses_worker else self._workers.ids
-            self._lease.step(tally, self._electorate.other_hosts(), workers, now)
+            self._lease.count(tally, misses_worker or self._electorate.has_remote_worker(), now)
+            if self._lease.is_due(now):  # only this visits every node
+                workers = None if misses_worker else self._workers.ids
+                self._lease.step(tally, self._electorate.other_hosts(), workers, now)
         self._electorate.follow_majority(tally, self._lease.is_valid(now), now)
         return tally
 
     def _contact_peers(self, tally: Tally, now: float) -> None:
-        nodes, own = self._state.replica.nodes, self._state.own
-        peers = self._electorate.peers()
+        own = self._state.own
         if own.address != self._address:
             self._address = own.address
             self.exits.reconnect()
         if own.listener is not None:  # a process that cannot accept connections makes none
-            # These come last. A new connection would show that they have not exited after all.
-            exited = [node_id for node_id in self._state.live.ids if node_id in self.exits]
-            watched = (nodes[one] for one in (*peers, *exited) if nodes[one].listener != own.listener)
-            self.exits.watch(watched, self._electorate.absent, now)
-        healthy = [node_id for node_id in peers if node_id not in self._state.live.suspects]
-        self._inquiries.step(healthy, self._seeds.live_nodes(), tally.has_majority, now)
+            if self._have_nodes_changed or tally.absent != self.report.tally.absent:
+                self.exits.choose(self._electorate.watched_nodes(), self._electorate.absent)
+            self.exits.connect(now)
+        self._have_nodes_changed = False
+        self._inquiries.step(tally.has_majority, now)
 
     def _ping(self, node_id: NodeId, now: float) -> None:
         # A probe of a predecessor would declare it dead, and so change the live set during a step.

@@ -28,6 +28,8 @@ class LiveSet:
         """The nodes that were declared dead without a sign of an exit, and may still be running."""
         self.disconnected: set[NodeId] = set()
         """Those of them whose TCP connection had closed, as that of a deleted pod does."""
+        self.changed: set[NodeId] | None = None
+        """The nodes that were added or removed since the witness's last step. `None` without a witness."""
         self.digest: int = 0
         self.version: int = 0
 
@@ -60,6 +62,8 @@ class LiveSet:
             insort(self.ids, node_id)
             self.digest ^= _hash_of(node_id)
         self.version += len(node_ids)
+        if self.changed is not None:
+            self.changed.update(node_ids)
 
     def remove(self, node_id: NodeId) -> None:
         """Remove a node that is in the set."""
@@ -67,6 +71,8 @@ class LiveSet:
         self.suspects.discard(node_id)
         self.digest ^= _hash_of(node_id)
         self.version += 1
+        if self.changed is not None:
+            self.changed.add(node_id)
 
     def suspect_mask(self) -> int:
         """Return a bitmap of the suspects' indices."""

@@ -9,14 +9,19 @@ from gossipgroups.protocol.swim.connections import TcpEvent
 PEER = NodeRegister(NodeId(b"peerid\x1f\x0a"), 0, Status.ALIVE, Address("10.0.0.2", 7946), "peer")
 
 
+def step(exits, live, absent, now):
+    exits.choose(live, absent)
+    exits.connect(now)
+
+
 def watching(*changes):
     """Return the watches after these events. Each attempt is made as soon as it is due."""
     exits, now = Exits(lambda peer: True, None), 0.0
     for change in changes:
-        exits.watch([PEER], (), now)
+        step(exits, [PEER], (), now)
         if not exits.wanted:
             now = exits.deadline
-            exits.watch([PEER], (), now)
+            step(exits, [PEER], (), now)
         exits.changed(exits.wanted[0], change, now)
     return exits
 
@@ -51,7 +56,7 @@ def test_only_a_later_ack_refutes_an_exit():
 
 def test_closure_after_the_death_still_counts():
     exits = watching(TcpEvent.OPENED)
-    exits.watch([], [PEER.node_id], 5.0)
+    step(exits, [], [PEER.node_id], 5.0)
     assert exits.is_connected(PEER.node_id)
     exits.changed(exits.wanted[0], TcpEvent.ENDED, 5.2)
     assert PEER.node_id in exits
@@ -61,10 +66,10 @@ def test_unverified_address_is_pinged_and_not_connected_to():
     verified, pings = [], []
     exits = Exits(verified.__contains__, lambda node_id, now: pings.append(now))
     for now in (0.0, 0.1, RETRY_DELAY):
-        exits.watch([PEER], (), now)
+        step(exits, [PEER], (), now)
     assert (exits.wanted, pings) == ((), [0.0, RETRY_DELAY])
     verified.append(PEER.peer)
-    exits.watch([PEER], (), RETRY_DELAY + 0.01)
+    step(exits, [PEER], (), RETRY_DELAY + 0.01)
     assert [attempt.listener for attempt in exits.wanted] == [PEER.listener]
 
 
@@ -72,6 +77,6 @@ def test_watches_are_replaced_after_a_change_of_address():
     exits = watching(TcpEvent.OPENED)
     (old,) = exits.wanted
     exits.reconnect()
-    exits.watch([PEER], (), 1.0)
+    step(exits, [PEER], (), 1.0)
     assert not exits.is_connected(PEER.node_id)
     assert [attempt == old for attempt in exits.wanted] == [False]
