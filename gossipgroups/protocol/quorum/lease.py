@@ -3,6 +3,13 @@
 The lease lasts for `LEASE_PERIODS` from the pings that they have acked, directly or through a relay. A busy
 report counts as an ack, because the peer's kernel has answered.
 
+A successor waits in real time, whereas the node's clock omits stalls. Each stall therefore moves all times of
+the lease back by its length.
+
+A process that has held the GIL has kept its claims, so it must not cancel its runs before it has asked. The
+lease therefore never ends until `GRACE_PERIODS` after the first pings that could renew it. Those go out at
+the age of `RENEW_PERIODS`, so only a stall of over five periods makes the lease any longer.
+
 Regular probes renew the lease in an idle cluster, so that it costs no traffic. A few consecutive ones stand
 for all voters while nearly none is silent, because a partition would fail some of them, and soon cause
 suspicions. Otherwise the node pings the voters.
@@ -24,7 +31,9 @@ RENEW_PERIODS = 5
 RETRY_PERIODS, LAPSED_RETRY_PERIODS = 0.5, 2
 """Probe periods between those pings, before and after the end of the lease."""
 GRACE_PERIODS = 2
-"""Probe periods in which a node must find its peers after its first call, or after a stall."""
+"""Probe periods that the voters have at least to answer."""
+NEXT_TURN = 1e-6
+"""A delay, in seconds, that ends in the node's next turn."""
 STREAK = 3
 """Consecutive regular probes whose acks stand for all voters."""
 MAX_SILENT_SHARE = 1 / 8
@@ -41,18 +50,19 @@ class Lease:
     def __init__(self, probe_period: float, ping: Callable[[NodeId, float], None]) -> None:
         self._period = probe_period
         self._ping = ping
-        self._duration = LEASE_PERIODS * probe_period
-        self._ends_at = -inf
+        self._begun_at = -inf
+        """When the pings of the last renewal were sent."""
         self._ping_at = -inf
         """The earliest time of the next pings."""
-        self._has_pinged = False
-        """Whether it has pinged voters since the last renewal."""
+        self._asked_at = inf
+        """When it first pinged voters since the last renewal."""
+        self._grace_ends_at = inf
+        """It is set in the turn after `_asked_at`, because the process may stall before the pings leave."""
         self._acked_at: dict[NodeId, float] = {}
         """When the latest ping that each node has acked was sent."""
         self._streak: deque[float] = deque(maxlen=STREAK)
         self._trusts_streak = False
         self._needs_acks = False
-        self._resumed_at = -inf
 
     def is_valid(self, now: float) -> bool:
         """Return whether the node may keep its runs."""
@@ -66,42 +76,40 @@ class Lease:
         """Return when `step` must be called even if no ack arrives."""
         if not self._needs_acks:
             return inf
+        has_just_asked = self._asked_at < inf and self._grace_ends_at == inf
+        if has_just_asked:
+            return self._asked_at + NEXT_TURN
         ping_at = max(self._renew_at, self._ping_at)
         return min(ping_at, self._ends_at) if now < self._ends_at else ping_at
 
-    def begin(self, now: float) -> None:
-        """Give a node that has made its first call the time to ask its voters."""
-        self._ends_at = max(self._ends_at, now + GRACE_PERIODS * self._period)
+    def begin(self) -> None:
+        """Let a node that has made its first call ask its voters."""
         self._needs_acks = True
+        self._end_round()
 
     def end(self) -> None:
         """Stop renewing, because the node has no jobs."""
-        self._ends_at, self._needs_acks = -inf, False
+        self._begun_at, self._needs_acks = -inf, False
 
-    def on_probe(self, target: NodeId, begun: float, *, is_regular: bool, is_acked: bool) -> None:
-        """Record the end of a probe."""
+    def on_probe(self, target: NodeId, sent_at: float, *, is_regular: bool, is_acked: bool) -> None:
+        """Record the end of a probe. `sent_at` has been moved back by the stalls since then."""
         if not is_acked:
             self._streak.clear()
-        elif begun < self._resumed_at:
-            # Its real age is unknown. It must count, or a process that keeps stalling could never renew.
-            credited_at = begun + GRACE_PERIODS * self._period - self._duration
-            self._acked_at[target] = max(credited_at, self._acked_at.get(target, -inf))
-        else:
-            self._acked_at[target] = max(begun, self._acked_at.get(target, -inf))
-            if is_regular:
-                self._streak.append(begun)
-                if self._trusts_streak and len(self._streak) == STREAK:
-                    self._renew(self._streak[0])
+            return
+        self._acked_at[target] = max(sent_at, self._acked_at.get(target, -inf))
+        if is_regular:
+            self._streak.append(sent_at)
+            if self._trusts_streak and len(self._streak) == STREAK:
+                self._renew(self._streak[0])
 
-    def on_stall(self, seconds: float, now: float) -> None:
-        """Count a stall, which the node's clock omits, but leave the node the time to find its peers.
-
-        A process that has held the GIL has kept its claims, so it must not cancel its runs.
-        """
-        self._ends_at = max(self._ends_at - seconds, min(self._ends_at, now + GRACE_PERIODS * self._period))
-        self._resumed_at, self._ping_at = now, -inf
-        self._acked_at.clear()
-        self._streak.clear()
+    def on_stall(self, seconds: float) -> None:
+        """Count a stall, which the node's clock omits."""
+        self._begun_at -= seconds
+        self._ping_at -= seconds
+        self._asked_at -= seconds
+        self._grace_ends_at -= seconds
+        self._acked_at = {node_id: sent_at - seconds for node_id, sent_at in self._acked_at.items()}
+        self._streak.clear()  # the suspicions on which it relies are late too
 
     def forget(self, node_id: NodeId) -> None:
         """Drop a node that is no longer live."""
@@ -126,6 +134,8 @@ class Lease:
             self._renew(sorted(heard_at.values(), reverse=True)[needed - 1])
         if working:
             self._renew(min(heard_at[host] for host in working))
+        if self._asked_at < now:
+            self._grace_ends_at = min(self._grace_ends_at, now + GRACE_PERIODS * self._period)
         if now >= max(self._renew_at, self._ping_at):
             self._ping_voters(hosts, heard_at, needed, working, now)
 
@@ -142,22 +152,31 @@ class Lease:
         stale = [host for host in hosts if heard_at[host] < fresh_since]
         if len(hosts) < needed and not working:
             stale = []  # their acks would not suffice
-        elif not self._has_pinged:
+        elif self._asked_at == inf:
             shortfall = needed - (len(hosts) - len(stale))
             stale_workers = [host for host in working or () if host in stale]
             stale = stale_workers if 0 < len(stale_workers) <= shortfall else stale[: shortfall + SPARE_PINGS]
         for host in stale:
             self._ping(hosts[host][0], now)
-        self._has_pinged = True
-        self._ping_at = now + (RETRY_PERIODS if now < self._ends_at else LAPSED_RETRY_PERIODS) * self._period
+        self._asked_at = min(self._asked_at, now)
+        self._ping_at = now + (RETRY_PERIODS if self.is_valid(now) else LAPSED_RETRY_PERIODS) * self._period
 
     @property
     def _renew_at(self) -> float:
-        return self._ends_at - self._duration + RENEW_PERIODS * self._period
+        return self._begun_at + RENEW_PERIODS * self._period
+
+    @property
+    def _ends_at(self) -> float:
+        return max(self._begun_at + LEASE_PERIODS * self._period, self._grace_ends_at)
 
     def _renew(self, since: float) -> None:
-        if since + self._duration > self._ends_at:
-            self._ends_at, self._has_pinged = since + self._duration, False
+        if since > self._begun_at:
+            self._begun_at = since
+            self._end_round()
+
+    def _end_round(self) -> None:
+        self._asked_at = self._grace_ends_at = inf
+        self._ping_at = -inf
 
     def _latest_ack(self, node_ids: Iterable[NodeId]) -> float:
         return max(self._acked_at.get(node_id, -inf) for node_id in node_ids)

@@ -55,7 +55,7 @@ class QuorumRole:
     def set_groups(self, groups: frozenset[str], now: float) -> None:
         """Set the groups in which the node has jobs."""
         if (witness := self._become_witness(now)) is not None:
-            witness.set_groups(groups, now)
+            witness.set_groups(groups)
             self.tick(now)
 
     def with_watches(self, connections: tuple[Attempt, ...]) -> tuple[Attempt, ...]:
@@ -67,10 +67,10 @@ class QuorumRole:
             self._parts, self._connections = (connections, watches), connections + watches
         return self._connections
 
-    def on_stall(self, seconds: float, now: float) -> None:
+    def on_stall(self, seconds: float) -> None:
         """Handle a stall of this process, or a suspension of its machine."""
         if self.witness is not None:
-            self.witness.on_stall(seconds, now)
+            self.witness.on_stall(seconds)
 
     def on_question(self, peer: Peer, question: AskAbsent, now: float) -> None:
         """Answer a peer or a command, once its address is validated."""

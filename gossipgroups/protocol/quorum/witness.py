@@ -91,12 +91,12 @@ class Witness:
                 node.claims = None  # it cannot know whether it has had a majority
                 electorate.adopt(node, now)
 
-    def set_groups(self, groups: frozenset[str], now: float) -> None:
+    def set_groups(self, groups: frozenset[str]) -> None:
         """Set the groups in which this node has jobs."""
         if not groups:
             self._lease.end()
         elif not self._workers.groups:
-            self._lease.begin(now)
+            self._lease.begin()
             self._memory = inf
         self._workers.set_groups(groups)
         self._deadline, self._have_nodes_changed = -inf, True
@@ -113,7 +113,10 @@ class Witness:
     def on_probe_end(self, probe: Probe, is_acked: bool) -> None:
         """Handle the ack or the timeout of a probe."""
         was_due, is_regular = self._lease.is_due(self._stepped_at), probe.purpose is Purpose.ROUND
-        self._lease.on_probe(probe.target, probe.begun, is_regular=is_regular, is_acked=is_acked)
+        # An ack from this host says nothing about the network.
+        is_sample = is_regular and probe.address.host != self._state.own.address.host
+        sent_at = probe.begun - probe.stalled
+        self._lease.on_probe(probe.target, sent_at, is_regular=is_sample, is_acked=is_acked)
         if is_acked and (self.exits.refute(probe.target, probe.begun) or was_due or not is_regular):
             self._deadline = -inf
 
@@ -122,11 +125,11 @@ class Witness:
         self._lease.on_probe(node_id, now, is_regular=False, is_acked=True)
         self._deadline = -inf
 
-    def on_stall(self, seconds: float, now: float) -> None:
+    def on_stall(self, seconds: float) -> None:
         """Handle a stall of this process, or a suspension of its machine."""
-        if seconds >= self._config.probe_period:
-            self._lease.on_stall(seconds, now)
-            self._deadline = -inf
+        self._detector.prober.note_stall(seconds)
+        self._lease.on_stall(seconds)
+        self._deadline = -inf
 
     def on_connection(self, attempt: Attempt, change: TcpEvent, now: float) -> None:
         """Handle an event on a watch."""
@@ -257,9 +260,12 @@ class Witness:
         self._inquiries.step(tally.has_majority, now)
 
     def _ping(self, node_id: NodeId, now: float) -> None:
-        # A probe of a predecessor would declare it dead, and so change the live set during a step.
-        if self._state.replica.nodes[node_id].address != self._state.own.address:
-            self._detector.probe(node_id, Purpose.VOTE, now)
+        prober, node = self._detector.prober, self._state.replica.nodes[node_id]
+        # A stall postpones a probe's timeout, and the lease cannot wait for that.
+        is_pending = any(one.purpose is Purpose.VOTE and not one.stalled for one in prober.probes_of(node_id))
+        is_predecessor = node.address == self._state.own.address
+        if not (is_pending or is_predecessor):
+            prober.start(node, Purpose.VOTE, now)
 
     def answer(self, after: bytes, now: float) -> Absent:
         """Return a page of the absent nodes. It includes the silent suspects, which the asker may lack."""

@@ -97,6 +97,8 @@ class Probe:
     """When the indirect stage times out."""
     stage: Stage = Stage.DIRECT
     evidence: int = SILENT
+    stalled: float = 0.0
+    """Seconds that the node's clock has omitted since `begun`. Only a witness counts them."""
     asked: set[NodeId] = field(default_factory=set)
     """The relays that were sent a ping request."""
     nacked: set[NodeId] = field(default_factory=set)
