@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import replace
 from operator import attrgetter
 
 from gossipgroups.config import Config
@@ -38,7 +39,7 @@ def with_page(answer: Absent, nodes: Iterable[AbsentNode], now: float) -> Absent
         if node.node_id > answer.after:
             entry = node.encode(now)
             if len(entry.claims) > MAX_ENTRIES or len(pack(entry)) > capacity:
-                entry = entry._replace(knows_claims=0, claims=[])  # the asker then waits with all shards
+                entry = replace(node, claims=None).encode(now)  # the asker then waits with all shards
             room -= len(pack(entry))
             if room < 0:
                 return answer._replace(absentees=page, has_more=1)

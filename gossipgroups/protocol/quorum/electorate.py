@@ -15,6 +15,7 @@ from gossipgroups.config import Config
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.quorum.absent import AbsentNode
 from gossipgroups.protocol.quorum.exits import Exits
+from gossipgroups.protocol.quorum.hold_time import hold_time_in, hold_time_of
 from gossipgroups.protocol.quorum.hosts import Hosts
 from gossipgroups.protocol.quorum.lease import LEASE_PERIODS, NodesByHost
 from gossipgroups.protocol.quorum.standing import Absence, ClaimRecords, Tally
@@ -38,14 +39,14 @@ class Electorate:
         self.hosts = Hosts()
         """The live nodes, as of the witness's last step."""
         self._lease_time = LEASE_PERIODS * config.probe_period
-        self.hold_time = self._lease_time + config.drain_timeout
-        """For how long an outvoted worker's claims stay in force."""
+        self.hold_time = hold_time_of(config)
+        """For how long an outvoted worker's claims stay in force at least. Those of 0.12.0 state no time."""
         self.timed_out: tuple[Absence, ...] = ()
         """The workers whose claims `Config.doubt_timeout` has ended most recently."""
         self._state = state
         self._workers = workers
         self._exits = exits
-        self._vote_time = max(RETIRE_PERIODS * config.probe_period, self.hold_time)
+        self._vote_time = RETIRE_PERIODS * config.probe_period
         self._doubt_timeout = inf if config.doubt_timeout is None else config.doubt_timeout
         self._knows_claims_from = -inf
         """Before this time, its copies of the peers' claims may date from a time without a majority."""
@@ -57,14 +58,17 @@ class Electorate:
         """Return what must be remembered of a node in the replica, if it is absent."""
         node, workers = self._state.replica.nodes[node_id], self._workers
         absent = AbsentNode(node_id, node.name, node.address, workers.tags_of(node_id), lost_at, expires_at)
+        claims = workers.claims_of(node_id)
+        absent.hold_time = max(map(hold_time_in, claims.values()), default=0.0)
         if lost_at >= self._knows_claims_from:
-            absent.claims = workers.claims_of(node_id)
+            absent.claims = claims
         return absent
 
     def adopt(self, node: AbsentNode, now: float) -> None:
         """Add a node that a peer misses, unless it is live here. That may be this node itself."""
         if (known := self.absent.get(node.node_id)) is not None:
             known.expires_at = max(known.expires_at, node.expires_at)
+            known.hold_time = max(known.hold_time, node.hold_time)
             if known.claims is None:
                 known.claims, known.outvoted_at = node.claims, min(known.outvoted_at, node.outvoted_at)
         elif node.node_id not in self._state.live and now < node.lost_at + self._doubt_timeout:
@@ -172,12 +176,16 @@ class Electorate:
             del self.absent[node.node_id]
         return bool(ended)
 
+    def claims_end(self, node: AbsentNode) -> float:
+        """Return when an absent node can no longer be running anything."""
+        return node.outvoted_at + max(self.hold_time, node.hold_time)
+
     def holders(self, now: float) -> dict[NodeId, AbsentNode]:
         """Return the absent workers whose claims are in force."""
         return {
             node_id: node
             for node_id, node in self.absent.items()
-            if node.works_in(self._workers.tags) and now < node.outvoted_at + self.hold_time
+            if node.works_in(self._workers.tags) and now < self.claims_end(node)
         }
 
     def claims_in_force(self, now: float) -> dict[NodeId, ClaimRecords | None]:
@@ -188,7 +196,7 @@ class Electorate:
 
     def next_change(self, tally: Tally, now: float) -> float:
         """Return when the next claims or votes end, or are restored."""
-        claims_end = (node.outvoted_at + self.hold_time for node in self.holders(now).values())
+        claims_end = map(self.claims_end, self.holders(now).values())
         votes_end = (self._vote_ends_at(node, tally) for node in self.absent.values())
         doubt_ends_at = self._doubt_ends_at if now < self._doubt_ends_at else inf
         return min((*claims_end, *votes_end, doubt_ends_at))
@@ -196,7 +204,7 @@ class Electorate:
     def _vote_ends_at(self, node: AbsentNode, tally: Tally) -> float:
         ends_at = node.expires_at
         if tally.has_majority:
-            ends_at = min(ends_at, node.outvoted_at + self._vote_time)
+            ends_at = min(ends_at, max(node.outvoted_at + self._vote_time, self.claims_end(node)))
         # A host that is alone is far more likely to be cut off than to be the last of three or more.
         is_cut_off = tally.reached == 1 and tally.voters > 2
         return ends_at if is_cut_off else min(ends_at, node.lost_at + self._doubt_timeout)

@@ -84,11 +84,12 @@ class Witness:
         recent = sorted(node_id for node_id in lost_at if now < lost_at[node_id] + SEED_MEMORY)
         live_hosts = electorate.hosts_of(state.live.ids)
         is_outnumbered = len(electorate.hosts_of(recent) - live_hosts) > len(live_hosts)
-        memory = SEED_MEMORY if is_outnumbered else electorate.hold_time
         for node_id in recent:
-            if now < lost_at[node_id] + memory:
-                node = electorate.describe(node_id, lost_at[node_id], lost_at[node_id] + memory)
-                node.claims = None  # it cannot know whether it has had a majority
+            node = electorate.describe(node_id, lost_at[node_id], lost_at[node_id] + SEED_MEMORY)
+            node.claims = None  # it cannot know whether it has had a majority
+            if not is_outnumbered:
+                node.expires_at = node.lost_at + max(electorate.hold_time, node.hold_time)
+            if now < node.expires_at:
                 electorate.adopt(node, now)
 
     def set_groups(self, groups: frozenset[str]) -> None:
@@ -189,7 +190,7 @@ class Witness:
         )
         if standing != self.standing:
             self.standing = standing
-        held_until = max((node.outvoted_at + electorate.hold_time for node in holders.values()), default=-inf)
+        held_until = max(map(electorate.claims_end, holders.values()), default=-inf)
         self.report = QuorumReport(
             has_jobs=bool(self._workers.groups),
             tally=tally,

@@ -24,6 +24,7 @@ nodes = st.builds(
     lost_at=times,
     expires_at=st.sampled_from([inf, NOW + 600]),
     outvoted_at=st.just(inf) | times,
+    hold_time=st.sampled_from([0.0, 11.2, 22.0, 3600.0]),
     claims=st.sampled_from([None, {}, {"a": b"x"}, {"a": bytes(512), "b": bytes(512), "c": bytes(512)}]),
 )
 

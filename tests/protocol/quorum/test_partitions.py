@@ -7,6 +7,7 @@ import pytest
 import trio
 
 from gossipgroups import Config
+from gossipgroups.protocol.quorum.hold_time import hold_time_of
 from gossipgroups.protocol.quorum.lease import LEASE_PERIODS
 from sims.overlaps.fleet import UNITS, named, play
 
@@ -194,3 +195,32 @@ def test_reunion_reports_no_overlap_that_never_was(caplog, seed):
 
     assert play(scene, named("w", 3), seed=seed) == [0, 0, 0]
     assert "may have run twice" not in caplog.text
+
+
+@long
+@pytest.mark.parametrize("config", [CONFIG.but(drain_timeout=90), Config.wan()], ids=["cleanup", "wan"])
+@pytest.mark.parametrize("has_tie", [False, True], ids=["known claims", "inherited after a tie"])
+def test_successors_wait_for_the_owners_own_hold_time(config, has_tie):
+    """Both hold times outlast the minute after which the owner would lose its vote."""
+
+    async def scene(fleet):
+        fleet.config = config
+        fleet.start("new0")
+        await trio.sleep(10)
+        fleet.config = CONFIG
+        held = {unit for unit, host in fleet.running().items() if host == "new0"}
+        assert held
+        fleet.power_off("new0")
+        if has_tie:
+            await trio.sleep(30)
+            fleet.start("new1"), fleet.start("new2")
+        outvoted_at = trio.current_time()
+        await trio.sleep(3)
+        if has_tie:
+            await fleet.stop("w0")
+        await trio.sleep_until(outvoted_at + hold_time_of(config))
+        assert held.isdisjoint(fleet.running())
+        await trio.sleep(3 * DETECTION)
+        assert len(fleet.running()) == len(UNITS)
+
+    play(scene, named("w", 1 if has_tie else 2))
