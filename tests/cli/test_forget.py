@@ -127,10 +127,8 @@ def findings(*witnesses):
     return [(str(finding.level), finding.text) for finding in diagnose_jobs(witnesses)]
 
 
-def worker(name, voters=3, drain_timeout=10.0, **fields):
-    return Witness(
-        name, Votes(has_jobs=True, voters=voters, reached=voters)._replace(**fields), drain_timeout
-    )
+def worker(name, voters=3, **fields):
+    return Witness(name, Votes(has_jobs=True, voters=voters, reached=voters)._replace(**fields))
 
 
 def test_check_asks_only_a_pair_without_a_timeout_for_a_third_host():
@@ -146,9 +144,8 @@ def test_check_asks_only_a_pair_without_a_timeout_for_a_third_host():
 
 
 def test_check_compares_the_timeouts_of_nodes_with_jobs_only():
-    seed = worker("seed", drain_timeout=1, has_jobs=False)
-    drain, doubt = findings(worker("a"), worker("b", 0, 30, doubt_timeout=0), worker("c"), seed)
-    assert "differ in drain_timeout: 10 s on 'a', 'c'; 30 s on 'b'." in drain[1]
+    seed = worker("seed", doubt_timeout=1, has_jobs=False)
+    [doubt] = findings(worker("a"), worker("b", 0, doubt_timeout=0), worker("c"), seed)
     assert "differ in doubt_timeout: 0 s on 'b'; forever on 'a', 'c'." in doubt[1]
 
 

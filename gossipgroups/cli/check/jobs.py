@@ -18,24 +18,17 @@ def diagnose_jobs(witnesses: Collection[Witness]) -> Iterator[Finding]:
         yield error(Cause.JOBS, describe_wait(*waiting))
     elif any(one.votes.voters == 2 and one.votes.doubt_timeout is None for one in workers):
         yield note(Cause.JOBS, f"the jobs have only two voting hosts. {TWO_HOSTS_ADVICE}")
-    yield from _diagnose_difference(
-        "drain_timeout",
-        ((one.name, one.drain_timeout) for one in workers),
-        "After a partition, a job may start while a node with a higher value is still cleaning up",
-    )
-    yield from _diagnose_difference(
-        "doubt_timeout",
-        ((one.name, one.votes.doubt_timeout) for one in workers),
-        "In a partition, the nodes with the lowest value start jobs that the others may still be running",
-    )
+    yield from _diagnose_doubt_timeouts(workers)
 
 
-def _diagnose_difference(
-    field: str, values: Iterable[tuple[str, float | None]], effect: str
-) -> Iterator[Finding]:
+def _diagnose_doubt_timeouts(workers: Iterable[Witness]) -> Iterator[Finding]:
     names: dict[str, set[str]] = {}
-    for name, value in values:
-        names.setdefault(format_field(value, " s"), set()).add(name)
+    for worker in workers:
+        names.setdefault(format_field(worker.votes.doubt_timeout, " s"), set()).add(worker.name)
     if len(names) > 1:
         parts = "; ".join(f"{value} on {name_list(tuple(sorted(names[value])))}" for value in sorted(names))
-        yield note(Cause.JOBS, f"nodes with jobs differ in {field}: {parts}. {effect}: use one value")
+        yield note(
+            Cause.JOBS,
+            f"nodes with jobs differ in doubt_timeout: {parts}. In a partition, the nodes with the lowest "
+            "value start jobs that the others may still be running: use one value",
+        )

@@ -38,7 +38,6 @@ class Witness(NamedTuple):
 
     name: str
     votes: Votes
-    drain_timeout: float
 
 
 async def run_survey(
@@ -81,7 +80,6 @@ async def read_witnesses(connection: Connection, observation: Observation) -> li
             snapshot.registers[node_id].name,
             # With `doubt_timeout=0`, a node has jobs without being a witness.
             _votes_of(answer, live)._replace(has_jobs=node_id in callers),
-            decode_time(answer.drain_timeout) or 0.0,
         )
         for node_id, answer in sorted(survey.answers.items())
     ]
