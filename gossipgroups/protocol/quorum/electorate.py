@@ -1,7 +1,7 @@
 """Counts the voters, and decides for how long an absent node keeps its claims and its vote.
 
-Both last from the moment at which this side has a majority without the node, because the node may have had a
-lease until then. Its claims last for that lease and its cleanup, and its vote for `RETIRE_PERIODS`.
+Its claims last for its hold time from the moment at which this side has a majority without it, because it may
+have had a lease until then. Its vote lasts as long, and at least for `RETIRE_PERIODS` from its loss.
 """
 
 from __future__ import annotations
@@ -25,7 +25,10 @@ from gossipgroups.protocol.state import State
 from gossipgroups.protocol.status import Status
 
 RETIRE_PERIODS = 60
-"""Probe periods with a majority after which an absent node loses its vote."""
+"""Probe periods after its loss for which a node keeps its vote, in case the partition regroups.
+
+They do not begin again after a tie. While machines are replaced, each new loss can cause a brief one.
+"""
 MAX_DOUBT_PERIODS = 4
 """Probe periods for which suspects may cost this side its majority, before the absent nodes count as no
 longer outvoted. By default, a suspect has refuted or is dead by then."""
@@ -204,7 +207,7 @@ class Electorate:
     def _vote_ends_at(self, node: AbsentNode, tally: Tally) -> float:
         ends_at = node.expires_at
         if tally.has_majority:
-            ends_at = min(ends_at, max(node.outvoted_at + self._vote_time, self.claims_end(node)))
+            ends_at = min(ends_at, max(node.lost_at + self._vote_time, self.claims_end(node)))
         # A host that is alone is far more likely to be cut off than to be the last of three or more.
         is_cut_off = tally.reached == 1 and tally.voters > 2
         return ends_at if is_cut_off else min(ends_at, node.lost_at + self._doubt_timeout)

@@ -202,3 +202,18 @@ def test_first_call_is_not_delayed_by_pods_that_were_deleted_before(pods):
         return len(fleet.runs)
 
     assert play(scene, named("pod", pods), ["pod0"]) == 1
+
+
+@long
+@pytest.mark.parametrize(("every", "boot"), [(60, 5), (55, 20), (40, 5)])
+def test_machines_that_are_replaced_in_turn_leave_no_job_waiting(every, boot):
+    async def scene(fleet):
+        for old, new in zip([*named("w", 2), *named("new", 2)], named("new", 4), strict=True):
+            fleet.power_off(old)
+            await trio.sleep(boot)
+            fleet.start(new)
+            await trio.sleep(every - boot)
+        return fleet.figures()
+
+    figures = play(scene, ["s0", *named("w", 2)], ["s0"])
+    assert (figures.twice, figures.is_stuck) == (0, False)
