@@ -53,6 +53,7 @@ class Electorate:
         self._doubt_timeout = inf if config.doubt_timeout is None else config.doubt_timeout
         self._knows_claims_from = -inf
         """Before this time, its copies of the peers' claims may date from a time without a majority."""
+        self._is_outvoting = True
         self._max_doubt = MAX_DOUBT_PERIODS * config.probe_period
         self._doubt_ends_at = inf
         """When the present lack of a majority has lasted for `MAX_DOUBT_PERIODS`."""
@@ -155,8 +156,9 @@ class Electorate:
         alive. A lasting one does, because a suspect with a long `Config.silent_timeout` could renew that
         node's lease until its claims have ended.
         """
-        self._doubt_ends_at = inf if tally.has_majority else min(self._doubt_ends_at, now + self._max_doubt)
-        if has_lease and tally.has_majority:
+        self._is_outvoting = self._outvotes(tally)
+        self._doubt_ends_at = inf if self._is_outvoting else min(self._doubt_ends_at, now + self._max_doubt)
+        if has_lease and self._is_outvoting:
             self._knows_claims_from = min(self._knows_claims_from, now + self._lease_time)
             for node in self.absent.values():
                 node.outvoted_at = min(node.outvoted_at, now)
@@ -164,6 +166,17 @@ class Electorate:
             self._knows_claims_from = inf
             for node in self.absent.values():
                 node.outvoted_at, node.claims = inf, None
+
+    def _outvotes(self, tally: Tally) -> bool:
+        """Return whether the absent nodes cannot be running any job that this node might call.
+
+        That all workers answer is not enough between two calls, or beside the jobs of another group.
+        """
+        if tally.has_most_hosts:
+            return True
+        called = self._workers.called_tags
+        misses_member = any(node.works_in(called) for node in self.absent.values())
+        return tally.has_all_workers and bool(called) and not misses_member
 
     def _lacks_live_majority(self, tally: Tally) -> bool:
         """Return whether this side would lack a majority even if all suspects refuted."""
@@ -206,7 +219,7 @@ class Electorate:
 
     def _vote_ends_at(self, node: AbsentNode, tally: Tally) -> float:
         ends_at = node.expires_at
-        if tally.has_majority:
+        if self._is_outvoting:
             ends_at = min(ends_at, max(node.lost_at + self._vote_time, self.claims_end(node)))
         # A host that is alone is far more likely to be cut off than to be the last of three or more.
         is_cut_off = tally.reached == 1 and tally.voters > 2

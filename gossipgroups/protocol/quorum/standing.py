@@ -48,9 +48,14 @@ class Tally(NamedTuple):
     absent: tuple[Absence, ...] = ()
 
     @property
+    def has_most_hosts(self) -> bool:
+        """Whether the nodes out of reach have fewer than half of the votes."""
+        return 2 * self.reached > self.voters
+
+    @property
     def has_majority(self) -> bool:
         """Whether no node out of reach can keep a job of this node's groups running."""
-        return self.has_all_workers or 2 * self.reached > self.voters
+        return self.has_all_workers or self.has_most_hosts
 
 
 class QuorumReport(NamedTuple):

@@ -49,7 +49,7 @@ class Witness:
         self._state = state
         self._detector = detector
         self._config = config
-        self._workers = Workers(state.replica, state.live)
+        self._workers = Workers(state.me, state.replica, state.live)
         self.exits = Exits(is_authentic, self._ping)
         self._electorate = Electorate(state, self._workers, self.exits, config)
         self._lease = Lease(config.probe_period, self._ping)
@@ -58,8 +58,6 @@ class Witness:
             state, self._electorate, self._workers, self.exits, seeds, outbox, ack_timeout, config
         )
         self._silent_seeds = SilentSeeds(seeds, config, started_at)
-        self._memory = SEED_MEMORY
-        """For how long the losses that this node sees can count."""
         state.live.changed = set()
         self._add_live(state.live.ids)
         self._have_nodes_changed = True
@@ -67,6 +65,11 @@ class Witness:
         self._address = state.own.address
         self._deadline = -inf
         self._stepped_at = -inf
+
+    @property
+    def _memory(self) -> float:
+        """For how long the losses that this node sees can count."""
+        return inf if self._workers.called_tags else SEED_MEMORY
 
     # Input. Each change makes a step due.
 
@@ -98,7 +101,6 @@ class Witness:
             self._lease.end()
         elif not self._workers.groups:
             self._lease.begin()
-            self._memory = inf
         self._workers.set_groups(groups)
         self._deadline, self._have_nodes_changed = -inf, True
 

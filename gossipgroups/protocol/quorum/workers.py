@@ -21,10 +21,14 @@ class Workers:
     or after a successor has taken its member id.
     """
 
-    def __init__(self, replica: Replica, live: LiveSet) -> None:
+    def __init__(self, me: NodeId, replica: Replica, live: LiveSet) -> None:
         self.ids: set[NodeId] = set()
         self.groups: frozenset[str] = frozenset()
         self.tags: Tags = frozenset([ANY_JOB])
+        self.called_tags: Tags = frozenset()
+        """The groups in which the node has jobs, or has had some and is still a member."""
+        self._called_groups: frozenset[str] = frozenset()
+        self._me = me
         self._replica = replica
         self._live = live
 
@@ -33,6 +37,8 @@ class Workers:
         if not self.groups:
             self.ids.clear()
         self.groups, self.tags = groups, tags_of(groups) or frozenset([ANY_JOB])
+        self._called_groups = groups.union(filter(self._is_in, self._called_groups - groups))
+        self.called_tags = tags_of(self._called_groups)
         self.ids = set(filter(self._stays_worker, self.ids))
         self.add(self._live.ids)
 
@@ -72,6 +78,11 @@ class Workers:
             for record in self._records_of(node_id)
             if record.group in _CLAIM_GROUPS and record.capabilities is not None
         }
+
+    def _is_in(self, group: str) -> bool:
+        """Return whether the node itself is a member of a group."""
+        record = self._replica.records.get(group, {}).get(self._replica.nodes[self._me].name)
+        return record is not None and record.capabilities is not None
 
     def _stays_worker(self, node_id: NodeId) -> bool:
         records = self._records_of(node_id)

@@ -6,10 +6,10 @@ from math import inf
 import pytest
 import trio
 
-from gossipgroups import Config
+from gossipgroups import Config, run_in_one
 from gossipgroups.protocol.quorum.hold_time import hold_time_of
 from gossipgroups.protocol.quorum.lease import LEASE_PERIODS
-from sims.overlaps.fleet import UNITS, named, play
+from sims.overlaps.fleet import GROUP, SINGLE, UNITS, named, play
 
 CONFIG = Config()
 HOLD = LEASE_PERIODS * CONFIG.probe_period + CONFIG.drain_timeout
@@ -224,3 +224,30 @@ def test_successors_wait_for_the_owners_own_hold_time(config, has_tie):
         assert len(fleet.running()) == len(UNITS)
 
     play(scene, named("w", 1 if has_tie else 2))
+
+
+@long
+@pytest.mark.parametrize("has_other_job", [False, True], ids=["between calls", "beside a local job"])
+def test_late_call_on_the_small_side_waits(has_other_job):
+    async def call(fleet, host):
+        await run_in_one(fleet.coordinators[host], GROUP, lambda: fleet.work(host, SINGLE), key="one")
+
+    async def scene(fleet):
+        for coordinator in fleet.coordinators.values():
+            await coordinator.join_group(GROUP, create=True)
+            await run_in_one(coordinator, GROUP, trio.lowlevel.checkpoint, key="migration")
+        async with trio.open_nursery() as calls:
+            if has_other_job:
+                await fleet.coordinators["h0"].join_group("local", create=True)
+                calls.start_soon(run_in_one, fleet.coordinators["h0"], "local", trio.sleep_forever)
+            await trio.sleep(5)
+            fleet.network.partition(["h0"])
+            await trio.sleep(10)
+            calls.start_soon(call, fleet, "h2")
+            await trio.sleep(100)
+            calls.start_soon(call, fleet, "h0")
+            await trio.sleep(10)
+            calls.cancel_scope.cancel()
+        return [run.host for run in fleet.runs]
+
+    assert play(scene, named("h", 3)) == ["h2"]

@@ -217,3 +217,15 @@ def test_machines_that_are_replaced_in_turn_leave_no_job_waiting(every, boot):
 
     figures = play(scene, ["s0", *named("w", 2)], ["s0"])
     assert (figures.twice, figures.is_stuck) == (0, False)
+
+
+@long
+def test_lost_hosts_without_jobs_lose_their_votes_although_they_were_most():
+    async def scene(fleet):
+        fleet.power_off(*named("laptop", 4))
+        await trio.sleep(80)
+        fleet.power_off("w2")
+        await trio.sleep(30)
+        return fleet.figures().is_stuck
+
+    assert not play(scene, [*named("w", 3), *named("laptop", 4)], ["w0"])
