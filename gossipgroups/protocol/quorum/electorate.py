@@ -101,10 +101,14 @@ class Electorate:
             if nodes[node_id].listener != own_listener:
                 yield nodes[node_id]
 
+    def is_local(self, node: NodeRegister) -> bool:
+        """Return whether a node runs on this machine."""
+        return node.address.host == self._state.own.address.host
+
     def has_remote_worker(self) -> bool:
-        """Return whether a present worker is on another host."""
-        nodes, own_host = self._state.replica.nodes, self._state.own.address.host
-        return any(nodes[node_id].address.host != own_host for node_id in self.peers(only_workers=True))
+        """Return whether a present worker is on another machine."""
+        nodes = self._state.replica.nodes
+        return not all(self.is_local(nodes[node_id]) for node_id in self.peers(only_workers=True))
 
     def other_hosts(self) -> NodesByHost:
         """Return the peers on other hosts, with those first that are the most likely to answer."""

@@ -4,8 +4,9 @@ A node with jobs holds an idle TCP connection to each peer's process, called a *
 itself, because in a scale-down the other witnesses exit too.
 
 - **Closed in order:** the process has exited, even if its address then vanishes, as a pod's does.
-- **Open:** the process may be running, even if a firewall reports its port as closed.
-- **Neither:** the failure detector decides, for which a closed port is an exit.
+- **Open, reset or never opened:** the process may be running, although a firewall reports its port as closed.
+- **No watch:** the failure detector decides, for which a closed port is an exit. It also decides for a
+  process on this machine whose watch is not open, because no firewall stands between the two.
 """
 
 from __future__ import annotations
@@ -90,6 +91,10 @@ class Exits:
     def is_connected(self, node_id: NodeId) -> bool:
         """Return whether a node's watch is open."""
         return any(node_id in watch.node_ids for watch in self._watches.values() if watch.opened_at < inf)
+
+    def is_watched(self, node_id: NodeId) -> bool:
+        """Return whether a node has a watch, which need not have opened."""
+        return any(node_id in watch.node_ids for watch in self._watches.values())
 
     def choose(self, live: Iterable[NodeRegister], absent: Iterable[NodeId]) -> None:
         """Watch the first of these live nodes, and keep the open watches of the absent ones.

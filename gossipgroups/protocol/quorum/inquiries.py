@@ -7,6 +7,9 @@ seed keep such a list, so that the list outlives the last worker on the seed's s
 A node without a majority keeps asking, because it may miss nodes that have long been replaced. If a worker
 with a majority and the same live nodes does not miss them, they count as exited: that worker runs the jobs
 anyway, so further waiting would prevent nothing.
+
+A node also keeps asking while it waits for a worker to which its own watch is not open, because a peer may
+have seen that worker exit.
 """
 
 from __future__ import annotations
@@ -34,7 +37,7 @@ GIVE_UP_PERIODS = 2
 """Probe periods for which a question is repeated. Only relays may reach the peer."""
 MIN_RETRY_PERIODS = 0.1
 RECHECK_PERIODS = 5
-"""Probe periods between the questions of a node without a majority."""
+"""Probe periods between the questions of a node that keeps asking."""
 MAX_SEEDS = 8
 
 
@@ -89,30 +92,32 @@ class Inquiries:
 
     def step(self, has_majority: bool, now: float) -> None:
         """Send the questions that are due."""
-        seeds = chain.from_iterable(map(self._electorate.hosts.nodes_at, self._seeds.in_order))
-        seeds = chain(seeds, self._seeds.repliers)
-        wanted = list(islice(filter(self._can_answer, seeds), MAX_SEEDS))
-        if self.is_new(now):
-            wanted += self._healthy_workers()
-        for node_id in wanted:
+        seeds = self._healthy_seeds()
+        for node_id in (*seeds, *self._healthy_workers()) if self.is_new(now) else seeds:
             if node_id not in self._asked:
                 self._ask(node_id, now)
 
-        workers = self._healthy_workers() if self._electorate.absent and not has_majority else []
-        must_recheck = bool(workers)
-        if must_recheck and now >= self._recheck_at:
+        may_miss_exit = not all(map(self._exits.is_connected, self._electorate.holders(now)))
+        must_recheck = may_miss_exit or (bool(self._electorate.absent) and not has_majority)
+        informants = (self._healthy_workers() or seeds) if must_recheck else []
+        if informants and now >= self._recheck_at:
             self._recheck_at, self._rechecks = now + RECHECK_PERIODS * self._period, self._rechecks + 1
-            self._ask(workers[self._rechecks % len(workers)], now)
+            self._ask(informants[self._rechecks % len(informants)], now)
 
         self._send(now)
         times = [min(question.send_at, question.ends_at) for question in self._open.values()]
-        self.deadline = min([*times, self._recheck_at if must_recheck else inf])
+        self.deadline = min([*times, self._recheck_at if informants else inf])
 
     def _can_answer(self, node_id: NodeId) -> bool:
         """Return whether a node is a present peer, and is not suspected."""
         live = self._state.live
         is_healthy = node_id in live and node_id not in live.suspects and node_id not in self._exits
         return is_healthy and node_id != self._state.me
+
+    def _healthy_seeds(self) -> list[NodeId]:
+        advertised = chain.from_iterable(map(self._electorate.hosts.nodes_at, self._seeds.in_order))
+        seeds = filter(self._can_answer, chain(advertised, self._seeds.repliers))
+        return list(dict.fromkeys(islice(seeds, MAX_SEEDS)))
 
     def _healthy_workers(self) -> list[NodeId]:
         workers = self._electorate.peers(only_workers=True)

@@ -219,11 +219,8 @@ class Witness:
         changed, known = sorted(live.changed), self._electorate.hosts.node_ids
         live.changed, self._have_nodes_changed = set(), True
         for node_id in [node_id for node_id in changed if node_id in known and node_id not in live]:
-            may_run = node_id in live.lost or self.exits.is_connected(node_id)
-            if may_run and node_id in nodes:
-                self._electorate.absent[node_id] = self._electorate.describe(node_id, now, now + self._memory)
-            elif node_id in nodes and nodes[node_id].status is Status.DEAD:
-                self.exits.add([node_id], now)  # for new peers, which may have had no watch yet
+            if node_id in nodes and nodes[node_id].status is Status.DEAD:
+                self._record_death(nodes[node_id], now)
             self._electorate.hosts.remove(node_id)
             self._workers.ids.discard(node_id)
             self._lease.forget(node_id)
@@ -232,6 +229,15 @@ class Witness:
         for node_id in new:
             self.exits.refute(node_id, now)
         self._add_live(new)
+
+    def _record_death(self, node: NodeRegister, now: float) -> None:
+        """Count a dead node as absent, unless its closed port shows an exit (`exits.py`)."""
+        node_id, exits = node.node_id, self.exits
+        is_doubtful = exits.is_watched(node_id) and not self._electorate.is_local(node)
+        if is_doubtful or node_id in self._state.live.lost or exits.is_connected(node_id):
+            self._electorate.absent[node_id] = self._electorate.describe(node_id, now, now + self._memory)
+        else:
+            exits.add([node_id], now)  # for new peers, which may have had no watch yet
 
     def _add_live(self, node_ids: list[NodeId]) -> None:
         for node_id in node_ids:

@@ -251,3 +251,21 @@ def test_late_call_on_the_small_side_waits(has_other_job):
         return [run.host for run in fleet.runs]
 
     assert play(scene, named("h", 3)) == ["h2"]
+
+
+@long
+@pytest.mark.parametrize(("host", "waits"), [("new0", True), ("w0", False)], ids=["remote", "local"])
+def test_closed_port_alone_releases_only_the_claims_of_a_local_process(host, waits):
+    async def scene(fleet):
+        fleet.network._udp.tcp.refusing.add(fleet.network.address(host))
+        fleet.start("w-second", host)
+        await trio.sleep(8)
+        fleet.begin()
+        [node] = [node for node in fleet.coordinators["w0"].nodes() if node.name == "w-second"]
+        fleet.network.crash(node.address)
+        await trio.sleep(HOLD + DETECTION)
+        return fleet.figures()
+
+    figures = play(scene, named("w", 2) if waits else ["w0"])
+    assert not figures.is_stuck
+    assert figures.idle >= HOLD if waits else figures.idle < DETECTION

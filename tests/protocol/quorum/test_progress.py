@@ -59,7 +59,7 @@ def test_pod_that_joins_just_after_a_deletion_learns_of_the_exit(delay):
     assert play(scene, named("w", 3), ["w0"]) < DETECTION
 
 
-def test_kill_without_tcp_hands_over_at_once():
+def test_kill_hands_over_at_once_if_tcp_is_disabled():
     async def scene(fleet):
         fleet.kill(fleet.workers()[0])
         await trio.sleep(10)
@@ -229,3 +229,20 @@ def test_lost_hosts_without_jobs_lose_their_votes_although_they_were_most():
         return fleet.figures().is_stuck
 
     assert not play(scene, [*named("w", 3), *named("laptop", 4)], ["w0"])
+
+
+@long
+@pytest.mark.parametrize("port_is_closed_after", [0.3, 1.0])
+def test_worker_that_joins_between_a_crash_and_its_detection_learns_of_the_exit(port_is_closed_after):
+    """Its own watch never opens, and its first questions come before anybody has seen the closure."""
+
+    async def scene(fleet):
+        fleet.network.partition(["w2"])
+        fleet.kill("w2")
+        fleet.start("new0")
+        await trio.sleep(port_is_closed_after)
+        fleet.network.heal()
+        await trio.sleep(25)
+        return fleet.figures().idle
+
+    assert play(scene, named("w", 3), ["w0"]) < DETECTION
