@@ -2,22 +2,25 @@
 
 Its claims last for its hold time from the moment at which this side has a majority without it, because it may
 have had a lease until then. Its vote lasts as long, and at least for `RETIRE_PERIODS` from its loss.
+
+Several machines can share the address of a NAT, and so one vote. Each of them uses that vote for its lease.
+It therefore counts towards a majority only while no node behind a forwarded port there is silent or absent.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import chain, filterfalse
 from math import inf
 
 from gossipgroups.config import Config
-from gossipgroups.protocol.ids import NodeId
+from gossipgroups.protocol.ids import Address, NodeId
 from gossipgroups.protocol.quorum.absent import AbsentNode
 from gossipgroups.protocol.quorum.exits import Exits
 from gossipgroups.protocol.quorum.hold_time import hold_time_in, hold_time_of
 from gossipgroups.protocol.quorum.hosts import Hosts
-from gossipgroups.protocol.quorum.lease import LEASE_PERIODS, NodesByHost
+from gossipgroups.protocol.quorum.lease import LEASE_PERIODS, Ackers
 from gossipgroups.protocol.quorum.standing import Absence, ClaimRecords, Tally
 from gossipgroups.protocol.quorum.workers import Workers
 from gossipgroups.protocol.registers import NodeRegister
@@ -102,22 +105,32 @@ class Electorate:
                 yield nodes[node_id]
 
     def is_local(self, node: NodeRegister) -> bool:
-        """Return whether a node runs on this machine."""
-        return node.address.host == self._state.own.address.host
+        """Return whether a node is known to run on this machine."""
+        return _machine_of(node) == _machine_of(self._state.own)
 
     def has_remote_worker(self) -> bool:
         """Return whether a present worker is on another machine."""
         nodes = self._state.replica.nodes
         return not all(self.is_local(nodes[node_id]) for node_id in self.peers(only_workers=True))
 
-    def other_hosts(self) -> NodesByHost:
-        """Return the peers on other hosts, with those first that are the most likely to answer."""
-        nodes, suspects = self._state.replica.nodes, self._state.live.suspects
-        hosts: dict[str, list[NodeId]] = {}
-        for node_id in sorted(self.peers(), key=suspects.__contains__):
-            hosts.setdefault(nodes[node_id].address.host, []).append(node_id)
+    def other_hosts(self) -> list[Ackers]:
+        """Return the peers on each other host."""
+        hosts = self._group_peers(lambda node: node.address.host)
         hosts.pop(self._state.own.address.host, None)
-        return hosts
+        return list(hosts.values())
+
+    def other_worker_machines(self) -> list[Ackers]:
+        """Return the peers on each other machine that has a worker. Any forwarded port may lead to one."""
+        machines = self._group_peers(_machine_of)
+        machines.pop(_machine_of(self._state.own), None)
+        return [node_ids for node_ids in machines.values() if not self._workers.ids.isdisjoint(node_ids)]
+
+    def _group_peers[K](self, key: Callable[[NodeRegister], K]) -> dict[K, Ackers]:
+        nodes, suspects = self._state.replica.nodes, self._state.live.suspects
+        groups: dict[K, Ackers] = {}
+        for node_id in sorted(self.peers(), key=suspects.__contains__):
+            groups.setdefault(key(nodes[node_id]), []).append(node_id)
+        return groups
 
     def silent(self) -> set[NodeId]:
         """Return the suspects that may be on the other side of a partition."""
@@ -137,13 +150,20 @@ class Electorate:
         misses_worker = any(one.is_worker for one in absent) or not silent.isdisjoint(self._workers.ids)
         vacated = hosts.with_only(exited)
         absent_hosts = {one.address.host for one in absent}
+        unreached = hosts.with_only(exited | silent)
         lost_hosts = {host for host in absent_hosts if host not in hosts or host in vacated}
         return Tally(
             voters=len(hosts) - len(vacated) + len(lost_hosts),
-            reached=len(hosts) - len(hosts.with_only(exited | silent)),
+            reached=len(hosts) - len(unreached),
             has_all_workers=not misses_worker,
             absent=absent,
+            divided=len(self._forwarding_hosts([*self.absent, *silent]) - unreached),
         )
+
+    def _forwarding_hosts(self, node_ids: Iterable[NodeId]) -> set[str]:
+        """Return the hosts that have a live node, and that forward a port to one of these nodes."""
+        known = filter(None, map(self._state.replica.nodes.get, node_ids))
+        return {node.address.host for node in known if node.is_forwarded and node.address.host in self.hosts}
 
     def _drop_accounted_for(self) -> None:
         live, nodes = self._state.live, self._state.replica.nodes
@@ -184,7 +204,8 @@ class Electorate:
 
     def _lacks_live_majority(self, tally: Tally) -> bool:
         """Return whether this side would lack a majority even if all suspects refuted."""
-        return 2 * (len(self.hosts) - len(self.hosts.with_only(self._exited()))) <= tally.voters
+        not_ours = self.hosts.with_only(self._exited()) | self._forwarding_hosts(self.absent)
+        return 2 * (len(self.hosts) - len(not_ours)) <= tally.voters
 
     def retire(self, tally: Tally, now: float) -> bool:
         """Drop the absent nodes whose votes have ended, and return whether there were any."""
@@ -231,3 +252,8 @@ class Electorate:
 
     def _absence_of(self, node: AbsentNode) -> Absence:
         return Absence(node.node_id, node.name, node.address, node.works_in(self._workers.tags))
+
+
+def _machine_of(node: NodeRegister) -> str | Address:
+    """Return a value that two nodes share only if they run on the same machine."""
+    return node.address if node.is_forwarded else node.address.host

@@ -18,7 +18,7 @@ suspicions. Otherwise the node pings the voters.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable
 from math import inf
 
 from gossipgroups.protocol.ids import NodeId
@@ -40,8 +40,8 @@ MAX_SILENT_SHARE = 1 / 8
 """The share of silent voters from which on they do not."""
 SPARE_PINGS = 2
 
-type NodesByHost = Mapping[str, list[NodeId]]
-"""The live nodes on each of the other hosts."""
+type Ackers = list[NodeId]
+"""The nodes of one host or machine, any of which can ack for it. The first is the most likely to answer."""
 
 
 class Lease:
@@ -122,42 +122,38 @@ class Lease:
         self._needs_acks = has_remote_worker and _needed(tally) > 0
         self._trusts_streak = tally.voters - tally.reached < MAX_SILENT_SHARE * tally.voters
 
-    def step(self, tally: Tally, hosts: NodesByHost, workers: set[NodeId] | None, now: float) -> None:
+    def step(self, tally: Tally, hosts: list[Ackers], workers: list[Ackers], now: float) -> None:
         """Renew a lease that is due from the acks so far, or else ping voters.
 
-        `workers` is `None` if one of them is absent. The nodes in `hosts` are in order of preference.
+        `hosts` are the other voters, in order of preference. `workers` are the other machines with workers,
+        and empty if a worker is absent.
         """
-        heard_at = {host: self._latest_ack(node_ids) for host, node_ids in hosts.items()}
         needed = _needed(tally)
-        working = None if workers is None else [host for host in hosts if not workers.isdisjoint(hosts[host])]
-        if len(heard_at) >= needed:
-            self._renew(sorted(heard_at.values(), reverse=True)[needed - 1])
-        if working:
-            self._renew(min(heard_at[host] for host in working))
+        if len(hosts) >= needed:
+            self._renew(sorted(map(self._latest_ack, hosts), reverse=True)[needed - 1])
+        if workers:
+            self._renew(min(map(self._latest_ack, workers)))
         if self._asked_at < now:
             self._grace_ends_at = min(self._grace_ends_at, now + GRACE_PERIODS * self._period)
         if now >= max(self._renew_at, self._ping_at):
-            self._ping_voters(hosts, heard_at, needed, working, now)
+            self._ping_voters(hosts, workers, needed, now)
 
-    def _ping_voters(
-        self,
-        hosts: NodesByHost,
-        heard_at: Mapping[str, float],
-        needed: int,
-        working: list[str] | None,
-        now: float,
-    ) -> None:
+    def _ping_voters(self, hosts: list[Ackers], workers: list[Ackers], needed: int, now: float) -> None:
         """Ping about as many hosts as a renewal needs, and on a retry all that have not answered."""
         fresh_since = now - (RENEW_PERIODS - 1) * self._period
-        stale = [host for host in hosts if heard_at[host] < fresh_since]
-        if len(hosts) < needed and not working:
-            stale = []  # their acks would not suffice
-        elif self._asked_at == inf:
-            shortfall = needed - (len(hosts) - len(stale))
-            stale_workers = [host for host in working or () if host in stale]
-            stale = stale_workers if 0 < len(stale_workers) <= shortfall else stale[: shortfall + SPARE_PINGS]
-        for host in stale:
-            self._ping(hosts[host][0], now)
+        stale_hosts = [nodes[0] for nodes in hosts if self._latest_ack(nodes) < fresh_since]
+        stale_workers = [nodes[0] for nodes in workers if self._latest_ack(nodes) < fresh_since]
+        shortfall = needed - (len(hosts) - len(stale_hosts))
+        if len(hosts) < needed:
+            targets = stale_workers  # the acks of the hosts would not suffice
+        elif self._asked_at < inf:
+            targets = list(dict.fromkeys(stale_hosts + stale_workers))
+        elif 0 < len(stale_workers) <= shortfall:
+            targets = stale_workers
+        else:
+            targets = stale_hosts[: shortfall + SPARE_PINGS]
+        for node_id in targets:
+            self._ping(node_id, now)
         self._asked_at = min(self._asked_at, now)
         self._ping_at = now + (RETRY_PERIODS if self.is_valid(now) else LAPSED_RETRY_PERIODS) * self._period
 

@@ -46,11 +46,23 @@ class Tally(NamedTuple):
     has_all_workers: bool = True
     """Whether no worker is absent or silent."""
     absent: tuple[Absence, ...] = ()
+    divided: int = 0
+    """The `reached` hosts that are a NAT's address, behind which another machine may be out of reach."""
+
+    @property
+    def won(self) -> int:
+        """The votes that the nodes out of reach cannot use."""
+        return self.reached - self.divided
 
     @property
     def has_most_hosts(self) -> bool:
         """Whether the nodes out of reach have fewer than half of the votes."""
-        return 2 * self.reached > self.voters
+        return 2 * self.won > self.voters
+
+    @property
+    def is_tie(self) -> bool:
+        """Whether neither side has most hosts. A divided host counts for both sides' leases."""
+        return 2 * self.reached >= self.voters and not self.has_most_hosts
 
     @property
     def has_majority(self) -> bool:

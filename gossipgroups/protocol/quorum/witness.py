@@ -116,7 +116,7 @@ class Witness:
     def on_probe_end(self, probe: Probe, is_acked: bool) -> None:
         """Handle the ack or the timeout of a probe."""
         was_due, is_regular = self._lease.is_due(self._stepped_at), probe.purpose is Purpose.ROUND
-        # An ack from this host says nothing about the network.
+        # An ack from this host says nothing about the other voters.
         is_sample = is_regular and probe.address.host != self._state.own.address.host
         sent_at = probe.begun - probe.stalled
         self._lease.on_probe(probe.target, sent_at, is_regular=is_sample, is_acked=is_acked)
@@ -179,7 +179,7 @@ class Witness:
         has_lease, holders = self._lease.is_valid(now), electorate.holders(now)
         # In a tie, each side may hand over its own shards, once it knows which workers are on the other.
         silent_workers = sorted(electorate.silent() & self._workers.ids)
-        is_settled_tie = 2 * tally.reached == tally.voters and all(map(self._dies_late, silent_workers))
+        is_settled_tie = tally.is_tie and all(map(self._dies_late, silent_workers))
         claims = electorate.claims_in_force(now)
         if is_settled_tie:
             claims.update(dict.fromkeys(silent_workers))  # they count as absent, with unknown claims
@@ -251,7 +251,7 @@ class Witness:
             misses_worker = any(one.is_worker for one in tally.absent)
             self._lease.count(tally, misses_worker or self._electorate.has_remote_worker(), now)
             if self._lease.is_due(now):  # only this visits every node
-                workers = None if misses_worker else self._workers.ids
+                workers = [] if misses_worker else self._electorate.other_worker_machines()
                 self._lease.step(tally, self._electorate.other_hosts(), workers, now)
         self._electorate.follow_majority(tally, self._lease.is_valid(now), now)
         return tally
@@ -291,6 +291,6 @@ class Witness:
             has_jobs=int(report.has_jobs),
             is_waiting=int(report.is_waiting),
             voters=report.tally.voters,
-            reached=report.tally.reached,
+            reached=report.tally.won,
         )
         return with_page(answer, [*electorate.absent.values(), *suspects], now)

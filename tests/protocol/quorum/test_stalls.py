@@ -12,7 +12,7 @@ from gossipgroups.protocol.quorum.standing import Tally
 from gossipgroups.testing import Line
 from sims.overlaps.fleet import named, play
 
-TALLY, HOSTS = Tally(voters=3, reached=3), {"b": [b"b"], "c": [b"c"]}
+TALLY, HOSTS = Tally(voters=3, reached=3), [[b"b"], [b"c"]]
 ROUND_TRIP = 0.01
 
 
@@ -53,7 +53,7 @@ class Process:
                 self._lease.on_probe(node_id, sent_at - self.stalled, is_regular=False, is_acked=True)
         self._lease.count(TALLY, True, now)
         if self._lease.is_due(now):
-            self._lease.step(TALLY, HOSTS, None, now)
+            self._lease.step(TALLY, HOSTS, [], now)
         if not self._lease.is_valid(now):
             self.lapsed_at = min(self.lapsed_at, self.time)
 
