@@ -14,7 +14,7 @@ from tests.support.waiting import LIMIT, address_of, wait_until
 
 pytestmark = pytest.mark.long
 
-NODE = ("--bind", "0.0.0.0:7946", "--set", "listener_port=7946", "--set", "busy_timeout=3600")
+NODE = ("--bind", "0.0.0.0:7946", "--set", "busy_timeout=3600")
 PROXY = "import socket, sys; proxy = socket.create_server(('', 15001)); print(flush=True); sys.stdin.read()"
 """The backlog of a listener accepts every connection, as a proxy does."""
 
@@ -54,6 +54,23 @@ def test_nat_and_mss_clamping_are_not_mistaken_for_a_proxy(lab):
     )
     lab.start(container, *NODE, "--alone", "--advertise", "10.1.0.2:7946").wait_for("Started")
     assert "tcp" in check(client, "--seeds", "10.1.0.2", level="ok")
+
+
+def test_container_that_publishes_one_port_for_both_protocols_is_reached_over_tcp(lab):
+    client, machine = lab.hosts(2, "10.1.0.{}/24")
+    container = lab.host()
+    lab.cable(machine, "bridge", container, "eth0")
+    machine.add_address("bridge", "172.17.0.1/16")
+    container.add_address("eth0", "172.17.0.2/16")
+    machine.sysctl("net.ipv4.ip_forward=1")
+    machine.nft(
+        "table ip n { chain in { type nat hook prerouting priority -100; "
+        "meta l4proto { tcp, udp } th dport 17946 dnat to 172.17.0.2:7946; }; "
+        "chain out { type nat hook postrouting priority 100; masquerade; }; }"
+    )
+    options = ("--bind", "0.0.0.0:7946", "--advertise", "10.1.0.2:17946", "--alone")
+    lab.start(container, *options).wait_for("Started")
+    assert "tcp" in check(client, "--seeds", "10.1.0.2:17946", level="ok")
 
 
 FORKS_IN_C = """

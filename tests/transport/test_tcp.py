@@ -11,6 +11,7 @@ from functools import partial
 import pytest
 import trio
 
+from gossipgroups import get_coordinator
 from gossipgroups.config import Config
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.swim.connections import Attempt, TcpEvent
@@ -20,7 +21,7 @@ from gossipgroups.transport.tcp.kernel import MAX_ACCEPTED
 from gossipgroups.transport.udp.interface import family
 from tests.support.platforms import has_ipv6, needs_loopback_range
 from tests.support.tcp import LOOPBACK, Process, in_gossip_loop, next_changes
-from tests.support.waiting import LIMIT, eventually
+from tests.support.waiting import LIMIT, eventually, free_port
 
 HOSTS = [LOOPBACK, pytest.param("::1", marks=pytest.mark.skipif(not has_ipv6(), reason="requires IPv6"))]
 
@@ -289,3 +290,16 @@ def test_listener_counts_as_marked_only_if_its_kernel_announces_the_mark(kernel,
     monkeypatch.setattr(proxy, "_announces_mark", proxy._announces_mark.__wrapped__)
     with kernel(socket.AF_INET, socket.SOCK_STREAM) as listener:
         assert proxy.mark(listener) is is_marked
+
+
+def own_register(url):
+    with get_coordinator(url, "a") as coordinator:
+        return coordinator._handle.snapshot.registers[coordinator._handle.node_id]
+
+
+def test_listener_has_the_number_of_a_fixed_udp_port_unless_that_is_taken() -> None:
+    port = free_port()
+    url = f"gossip:///ports?bind={LOOPBACK}:{port}"
+    assert own_register(url).listener.port == port
+    with socket.create_server((LOOPBACK, port)):
+        assert own_register(url).listener.port != port

@@ -23,7 +23,7 @@ MAX_LISTENERS = 128
 _TCP_FAULTS = {
     Tcp.SILENT: ("times out", "allow TCP between the hosts, with a fixed listener_port if necessary"),
     Tcp.UNREACHABLE: ("is rejected", "allow TCP between the hosts, with a fixed listener_port if necessary"),
-    Tcp.REFUSED: ("is refused", "set listener_port, and allow it or publish it under the same number"),
+    Tcp.REFUSED: ("is refused", "fix the port with bind, and allow or publish it for TCP as for UDP"),
     Tcp.PROXIED: ("ends at a proxy", "set listener_port, and exclude it from the proxy"),
 }
 
