@@ -24,6 +24,7 @@ from tests.support.tcp import LOOPBACK, Process, in_gossip_loop, next_changes
 from tests.support.waiting import LIMIT, eventually, free_port
 
 HOSTS = [LOOPBACK, pytest.param("::1", marks=pytest.mark.skipif(not has_ipv6(), reason="requires IPv6"))]
+DEFAULT_KEEPALIVE_INTERVAL = 75
 
 
 @needs_loopback_range
@@ -303,3 +304,17 @@ def test_listener_has_the_number_of_a_fixed_udp_port_unless_that_is_taken() -> N
     assert own_register(url).listener.port == port
     with socket.create_server((LOOPBACK, port)):
         assert own_register(url).listener.port != port
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="reads Linux's socket options")
+def test_watch_survives_a_lost_keepalive_behind_a_firewall_that_forgets_after_four_minutes() -> None:
+    async def test(process: Process) -> None:
+        local, attempt = process.open(), Attempt(Address(LOOPBACK, free_port()), 1, is_watch=True)
+        with socket.create_server(attempt.listener):
+            local.maintain([attempt])
+            option = local._sockets[attempt].getsockopt
+            assert option(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
+            assert option(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE) + DEFAULT_KEEPALIVE_INTERVAL < 240
+            local.close()
+
+    in_gossip_loop(test)

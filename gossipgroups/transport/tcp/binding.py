@@ -17,8 +17,9 @@ from gossipgroups.transport.udp.interface import family
 
 # From linux/in.h. The socket module lacks it if Python was built with old headers.
 _IP_BIND_ADDRESS_NO_PORT = 24
-KEEPALIVE_SECONDS = 300
-"""Below the time after which a cloud firewall forgets an idle connection, and would drop its closure."""
+KEEPALIVE_SECONDS = 150
+"""A firewall that has forgotten an idle connection drops its closure, and Azure's forget after 240 s. This
+leaves time for one retry, which Linux and macOS send after 75 s."""
 
 
 def open_client(bound_host: str, target: Address) -> socket.socket:
