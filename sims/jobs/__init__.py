@@ -19,7 +19,19 @@ from sims.jobs.fleet.cases import (
 )
 from sims.jobs.fleet.cluster import Fleet
 from sims.jobs.network import measures as network_measures
-from sims.jobs.network.cases import Cut, End, Loss, NetworkCase, Split, Start
+from sims.jobs.network.cases import (
+    Call,
+    Cancel,
+    Cut,
+    End,
+    Loss,
+    Machine,
+    NetworkCase,
+    Reload,
+    Split,
+    Stall,
+    Start,
+)
 from sims.jobs.network.cluster import NetworkCluster
 from sims.jobs.plain import measures as plain_measures
 from sims.jobs.plain.cases import Case, Fault, Work
@@ -32,7 +44,8 @@ from sims.jobs.share.cluster import ShareCluster
 __all__ = ["Case", "Fault", "Majority", "Work", "breaks", "check", "play"]
 __all__ += ["Distribute", "FleetCase", "Leave", "Outage", "Replace", "Restart", "Return", "Verify", "Wait"]
 __all__ += ["Drain", "Past", "Reweigh", "ShareCase", "Unstick"]
-__all__ += ["Cut", "End", "Loss", "NetworkCase", "Split", "Start"]
+__all__ += ["Call", "Cancel", "Cut", "End", "Loss", "Machine", "NetworkCase"]
+__all__ += ["Reload", "Split", "Stall", "Start"]
 
 
 def play(case: Case) -> tuple[Cluster, dict[str, Reading]]:

@@ -19,7 +19,7 @@ from sims.jobs.search import Finding, try_seed
 from sims.processes.progress import open_progress
 from sims.scripts.command import on_interrupt, resume_advice
 
-CPU_SECONDS = {"plain": 1.0, "share": 1.5, "fleet": 4.0, "requests": 2.0, "network": 1.5}
+CPU_SECONDS = {"plain": 1.0, "share": 1.5, "fleet": 4.0, "requests": 2.0, "network": 2.0}
 """The rough cost of one schedule. A majority lease doubles it."""
 DEFAULT_CPU_SECONDS = 100
 
@@ -29,7 +29,7 @@ DEFAULT_CPU_SECONDS = 100
 @click.argument("count", type=click.IntRange(1), required=False)
 @click.option("--fleet", is_flag=True, help="Replace machines and seeds, and look for ghosts and splits too.")
 @click.option("--share", is_flag=True, help="Add drains, slow loads and changing weights.")
-@click.option("--network", is_flag=True, help="Split the network, cut links, and lose or start machines.")
+@click.option("--network", is_flag=True, help="Add partitions, firewalls, NAT, stalls and lost machines.")
 @click.option("--requests", is_flag=True, help="Check the guarantees of ask_owner instead.")
 @click.option("--majority", is_flag=True, help="Give the jobs a majority lease.")
 @options
@@ -72,7 +72,8 @@ def _summarise(findings: list[Finding], mode: str) -> int:
         worst = f"{reading.ratio:.0%} of its bound at worst, in seed {finding.seed} ({finding.scenario})"
         print(f"{measure:16}{worst if reading.value else 'always 0'}")
     if tally := sum((finding.tally for finding in findings), Counter[str]()):
-        print(f"{'requests' if mode == 'requests' else 'schedules with excepted overlaps'}: {dict(tally)}")
+        subject = "requests" if mode == "requests" else "schedules with overlaps, by broken assumption"
+        print(f"{subject}: {dict(tally)}")
     broken = Counter(reading.measure for reading, _ in readings if reading.ratio > 1)
     failed = {finding.seed for reading, finding in readings if reading.ratio > 1}
     mean = sum(finding.cpu_seconds for finding in findings) / (len(findings) or 1)

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 
 from sims.jobs import play
 from sims.jobs.fleet import cases as fleet
-from sims.jobs.network import cases as network
+from sims.jobs.network import draws as network
 from sims.jobs.network.cluster import NetworkCluster
 from sims.jobs.network.measures import count_excuses
 from sims.jobs.plain import cases as plain
@@ -27,7 +27,7 @@ MAX_SECONDS = 300
 
 @dataclass
 class Finding:
-    """The outcome of one seed. `tally` counts the requests by outcome, or the exceptions that applied."""
+    """The outcome of one seed. `tally` counts the requests by outcome, or the broken assumptions."""
 
     seed: int
     scenario: str = ""

@@ -8,6 +8,23 @@ from sims.jobs.plain.cases import Work
 
 RETIRE_PERIODS = 60
 """Probe periods with a majority after which an absent host loses its vote."""
+REPLACEMENT_PERIODS = 120
+"""Probe periods in which all hosts may be replaced, one at a time."""
+PAIR_REPLACEMENT_PERIODS = 70
+SETTLING_PERIODS = 30
+"""Probe periods for which each replacement must be up before the next machine goes off."""
+
+
+def retirement(case: NetworkCase) -> float:
+    """How soon an absent host can lose its vote."""
+    return RETIRE_PERIODS * min(case.config_of(host).probe_period for host in case.machines)
+
+
+def replacement_interval(case: NetworkCase, boot: float) -> float:
+    """The shortest time between two machines going off, if each replacement takes `boot` to start."""
+    hosts, period = len(set(case.hosts.lower())), case.config.probe_period
+    periods = PAIR_REPLACEMENT_PERIODS if hosts == 2 else REPLACEMENT_PERIODS / hosts
+    return max(periods * period, boot + SETTLING_PERIODS * period)
 
 
 def detection(case: NetworkCase, lost: int) -> float:
@@ -27,7 +44,8 @@ def idle(case: NetworkCase, work: Work) -> float:
     not even that, because each side keeps its shards.
     """
     if case.promise == "exits":
-        return handover(case) * (1 + sum(len(step.slots) for step in case.steps if isinstance(step, End)))
+        exits = sum(len(step.slots) for step in case.steps if isinstance(step, End))
+        return handover(case) * (1 + exits)
     if case.promise == "tie":  # the changes are far apart, but a restart is two
         return handover(case) * 3 + (reunion(case) if _restarts_seed(case) else 0.0)
     lost = sum(slot.lower() in case.lost for slot in case.hosts)

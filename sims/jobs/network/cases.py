@@ -1,25 +1,34 @@
-"""Describes schedules of network faults, exits and starts, and draws them by seed.
+"""Describes the machines of a cluster, and a schedule of network faults, stalls, calls, exits and starts.
 
 A letter names a host, and the first process on it. Its capital names a second process on that host.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
-from itertools import permutations
-from random import Random
+from dataclasses import dataclass
+from functools import cache
 
 from gossipgroups import Config
-from sims.jobs.fleet.cases import SEEDS, Wait
-from sims.jobs.plain import bounds as plain
-from sims.jobs.plain.cases import Case, Replayable, Work
+from gossipgroups.config import PRESETS
+from sims.jobs.fleet.cases import Wait
+from sims.jobs.plain.cases import Case, Replayable
 
-NEW_HOSTS = "xyz"
-SCENARIOS = ("faults", "starts", "lost", "faults", "starts", "exits", "regrouping", "starts", "tie")
-"""Random faults and exits, those with starts too, and splits alone. The others are a case's `promise`."""
-CLEANUP_MARGIN = 0.05
-"""Seconds by which the slowest cleanup is shorter than `drain_timeout`."""
+
+@dataclass(frozen=True, repr=False)
+class Machine(Replayable):
+    """How a host differs from one with default settings on an open network."""
+
+    host: str
+    nat: int = 0
+    """The number of the NAT address that it advertises, with forwarded ports. Hosts can share one."""
+    tcp: str = ""
+    """Whether the connections of other hosts are "dropped" or "refused", as if only UDP were published."""
+    preset: str = ""
+    drain_timeout: float | None = None
+    cleanup: float | None = None
+    """Seconds that a cancelled job takes to end, if fewer than the case's."""
+    is_old: bool = False
+    """Whether its processes run the previous release."""
 
 
 @dataclass(frozen=True, repr=False)
@@ -27,18 +36,39 @@ class Split(Replayable):
     """Replaces all cuts with those between these sides. The other hosts form one more side."""
 
     sides: tuple[str, ...] = ()
+    firewall: str = "drop"
+    """With "reject", the cuts answer like closed ports. With "reset", they also reset open connections."""
 
 
 @dataclass(frozen=True, repr=False)
 class Cut(Replayable):
-    """Also drops the traffic from the first host of each pair to the second."""
+    """Also stops the traffic from the first host of each pair to the second."""
 
     pairs: tuple[str, ...]
+    firewall: str = "drop"
+
+
+@dataclass(frozen=True, repr=False)
+class Reload(Replayable):
+    """For this step's duration, a host's firewall rejects all traffic. The other cuts remain."""
+
+    host: str
+    seconds: float
+    firewall: str = "reject"
 
 
 @dataclass(frozen=True, repr=False)
 class Loss(Replayable):
     share: float
+
+
+@dataclass(frozen=True, repr=False)
+class Stall(Replayable):
+    """Until the steps end, a host's processes hold the GIL for `hold` seconds, and then run for `gap`."""
+
+    host: str
+    hold: float
+    gap: float = 0.05
 
 
 @dataclass(frozen=True, repr=False)
@@ -51,34 +81,59 @@ class End(Replayable):
 
 @dataclass(frozen=True, repr=False)
 class Start(Replayable):
-    """A process starts with a new name and, unless it is a seed, on a new port."""
+    """A process starts with a new name and, unless it is a seed or behind NAT, on a new port."""
 
     slot: str
+    is_calling: bool = True
+    replaces: str = ""
+    """The host from which it takes over the name and port of a seed, if that was one."""
 
 
-Step = Split | Cut | Loss | End | Start | Wait
+@dataclass(frozen=True, repr=False)
+class Call(Replayable):
+    """These processes call for the jobs, unless they already do."""
+
+    slots: str
+
+
+@dataclass(frozen=True, repr=False)
+class Cancel(Replayable):
+    """These processes cancel their calls, and stay in the group."""
+
+    slots: str
+
+
+Step = Split | Cut | Reload | Loss | Stall | End | Start | Call | Cancel | Wait
 
 
 @dataclass(frozen=True, repr=False)
 class NetworkCase(Case):
-    """One schedule. `hosts` are the first processes, and all but those in `SEEDS` run the jobs.
+    """One schedule. `hosts` are the first processes, and all but those in `SEEDS` are workers.
 
-    After the steps, the network splits into `last_sides`, and a side with a majority must run every shard.
-    Then it heals, the first processes that have ended start again, and every shard must run once.
+    After the steps, the network splits into `last_sides`, all workers call, and a side with a majority must
+    run every shard. Then it heals, the processes that have ended start again, and every shard must run once.
     """
 
     steps: tuple[Step, ...] = ()
     last_sides: tuple[str, ...] = ()
     promise: str = ""
-    """What bounds the idle time during the steps: "exits", "lost" or "tie"."""
-    outdated: str = ""
-    """The hosts that vote but apply no quorum rule, like those of 0.11.0."""
+    """The progress that is due during the steps: "exits", "lost", "tie", "stalls" or "replacement"."""
+    special: tuple[Machine, ...] = ()
+    not_calling: str = ""
+    """The first processes that make no call until a step tells them to."""
+    idle_timeout: float | None = None
+    """Seconds after which the firewalls between all hosts forget an idle TCP connection."""
+
+    @property
+    def slots(self) -> str:
+        """All processes, including those that start later."""
+        started = (step.slot for step in self.steps if isinstance(step, Start))
+        return "".join(dict.fromkeys([*self.hosts, *started]))
 
     @property
     def machines(self) -> str:
         """All hosts, including those that start later."""
-        started = (step.slot for step in self.steps if isinstance(step, Start))
-        return _hosts_of("".join([self.hosts, *started]))
+        return "".join(dict.fromkeys(self.slots.lower()))
 
     @property
     def lost(self) -> str:
@@ -87,122 +142,31 @@ class NetworkCase(Case):
         sides = (side for step in self.steps if isinstance(step, Split) for side in step.sides)
         return "".join([*ended, *sides]) if self.promise == "lost" else ""
 
+    @property
+    def config(self) -> Config:
+        """The slowest of the hosts' settings, from which the bounds follow."""
+        configs = [self.config_of(host) for host in self.machines]
+        slowest = max(configs, key=lambda config: config.probe_period)
+        return slowest.but(drain_timeout=max(config.drain_timeout for config in configs))
+
+    def machine(self, host: str) -> Machine:
+        return next((machine for machine in self.special if machine.host == host), Machine(host))
+
     def config_of(self, host: str) -> Config:
-        return self.config.but(doubt_timeout=0) if host in self.outdated else self.config
+        machine = self.machine(host)
+        return _config(machine.preset or self.preset, machine.drain_timeout, self.doubt_timeout)
+
+    def cleanup_of(self, host: str) -> float:
+        cleanup = self.machine(host).cleanup
+        return self.cleanup if cleanup is None else cleanup
+
+    def hosts_at_address_of(self, host: str) -> set[str]:
+        """Return the hosts that advertise the same address as this one, including itself."""
+        nat = self.machine(host).nat
+        return {machine.host for machine in self.special if nat and machine.nat == nat} | {host}
 
 
-def _hosts_of(slots: str) -> str:
-    return "".join(dict.fromkeys(slots.lower()))
-
-
-def _workers_of(slots: Sequence[str]) -> list[str]:
-    return [slot for slot in slots if slot not in SEEDS]
-
-
-def scenario_of(seed: int) -> str:
-    return SCENARIOS[seed % len(SCENARIOS)]
-
-
-def draw(seed: int, *, has_majority: bool = False) -> NetworkCase:
-    """Draw a case. In half of them, the cleanup takes all of `drain_timeout`."""
-    if has_majority:
-        raise ValueError("the jobs of this search have no majority lease; use the plain search")
-    rng, scenario = Random(f"network {seed}"), scenario_of(seed)
-    layouts = ["ab", "abcd", "abst", "abcs"]
-    if scenario != "tie":
-        layouts += ["abc", "abc", "abs", "abcde", "abcde", "abcst"]
-    hosts = rng.choice(layouts[1:] if scenario == "lost" else layouts)
-    seeds = "".join(host for host in hosts if host in SEEDS) or hosts[:3]
-    if scenario != "tie" and rng.random() < 0.3:
-        hosts += "".join(rng.sample(_workers_of(hosts), rng.choice([1, 2]))).upper()
-    jobs = rng.choice([(Work("0", 7),), (Work("0", 7),), (Work("0"),), (Work("0", 3), Work("1"))])
-    case = NetworkCase(hosts, jobs, preset=rng.choice(["lan"] * 7 + ["wan"]), seeds=seeds, seed=seed)
-    slowest = case.config.drain_timeout - CLEANUP_MARGIN
-    case = replace(case, cleanup=rng.choice([0.0, 0.5, slowest, slowest]))
-    if scenario != "tie" and rng.random() < 0.2:  # a cluster in mid-upgrade
-        case = replace(case, outdated=seeds if seeds[0] in SEEDS else hosts[1])
-
-    promised = {"exits": _draw_exits, "lost": _draw_loss, "tie": _draw_tie}
-    if scenario in promised:
-        steps = (Wait(round(rng.uniform(0, 5), 2)), *promised[scenario](rng, case))
-        return replace(case, steps=steps, promise=scenario)
-    case = replace(case, steps=tuple(_draw_storm(rng, case, scenario)))
-    return replace(case, last_sides=_draw_sides(rng, case.machines) if rng.random() < 0.5 else ())
-
-
-def _draw_sides(rng: Random, hosts: str) -> tuple[str, ...]:
-    order = "".join(rng.sample(hosts, len(hosts)))
-    size = rng.randint(1, len(order) - 1)
-    return (order[:size], order[size]) if rng.random() < 0.25 else (order[:size],)
-
-
-def _draw_exits(rng: Random, case: NetworkCase) -> Iterator[Step]:
-    """Up to all processes but one worker exit, together or in turn."""
-    survivor = rng.choice(_workers_of(case.hosts))
-    others = case.hosts.replace(survivor, "")
-    slots = "".join(rng.sample(others, rng.randint(1, len(others))))
-    for together in [slots] if rng.random() < 0.5 else list(slots):
-        yield End(together, rng.choice(["stop", "crash"]))
-        yield Wait(rng.choice([0, 0.3, 2, 8]))
-    yield Wait(plain.held(case, case.jobs[0]))
-
-
-def _draw_loss(rng: Random, case: NetworkCase) -> Iterator[Step]:
-    """Fewer than half of the hosts are lost, or cut off, for longer than their shards may wait."""
-    survivor = rng.choice(_workers_of(case.machines))
-    others = case.machines.replace(survivor, "")
-    lost = "".join(rng.sample(others, rng.randint(1, len(others) // 2)))
-    yield End(lost, "vanish") if rng.random() < 0.5 else Split((lost,))
-    yield Wait(70 * case.config.probe_period)
-
-
-def _draw_tie(rng: Random, case: NetworkCase) -> Iterator[Step]:
-    """The hosts split evenly. Then each worker of one side is replaced in turn, on its own host."""
-    first = rng.choice(_workers_of(case.hosts))
-    side = first + "".join(rng.sample(case.hosts.replace(first, ""), len(case.hosts) // 2 - 1))
-    yield Split((side,))
-    yield Wait(45 * case.config.probe_period)
-    if not set(side) & set(case.seeds):  # no process could join this side
-        return
-    ready = Wait(round(plain.formation(case, case.jobs[0]), 2))
-    has_surge = len(_workers_of(side)) == 1 or rng.random() < 0.5
-    for slot in _workers_of(side):
-        if has_surge:  # twice, so that the host has its seed's port again
-            yield from (Start(slot.upper()), ready, End(slot), Start(slot), ready, End(slot.upper()), ready)
-        else:
-            yield from (End(slot), Start(slot), ready)
-    yield Wait(plain.held(case, case.jobs[0]))
-
-
-def _draw_storm(rng: Random, case: NetworkCase, scenario: str) -> Iterator[Step]:
-    kinds = ["split"] * 5 + ["heal"]
-    if scenario != "regrouping":
-        kinds += ["cut", "cut", "loss", "stop", "crash", "vanish"]
-    if scenario == "starts":
-        kinds += ["restart"] * 4 + ["start"] * 3
-    up, hosts = list(case.hosts), case.machines
-    for number in range(rng.randint(3, 6)):
-        kind, slot = rng.choice(kinds if number else ["split", "split", "split", *kinds[-3:]]), rng.choice(up)
-        if kind == "split":
-            yield Split(_draw_sides(rng, hosts))
-        elif kind == "heal":
-            yield from (Split(), Loss(0))
-        elif kind == "cut":
-            pairs = rng.sample(["".join(pair) for pair in permutations(hosts, 2)], rng.randint(1, len(hosts)))
-            yield Cut((*pairs, *(pair[::-1] for pair in pairs)) if rng.random() < 0.5 else tuple(pairs))
-        elif kind == "loss":
-            yield Loss(rng.choice([0.05, 0.2, 0.4]))
-        elif kind == "restart":
-            yield from (End(slot, rng.choice(["stop", "crash"])), Start(slot))
-        elif kind == "start":
-            spare = case.hosts + "".join(_workers_of(hosts)).upper() + NEW_HOSTS
-            up.append(rng.choice([one for one in spare if one not in up]))
-            hosts = _hosts_of(hosts + up[-1])
-            yield Start(up[-1])
-        elif rest := [
-            one for one in up if (one.lower() != slot.lower() if kind == "vanish" else one != slot)
-        ]:
-            up = rest
-            yield End(slot, kind)
-        periods = rng.choice([0.01, 0.3, 1, 2, 5, 10, 14, 17, 25, 30, 30] + [80] * (rng.random() < 0.3))
-        yield Wait(round(periods * rng.uniform(0.9, 1.1) * case.config.probe_period, 2))
+@cache
+def _config(preset: str, drain_timeout: float | None, doubt_timeout: float | None) -> Config:
+    config = PRESETS[preset]().but(doubt_timeout=doubt_timeout)
+    return config if drain_timeout is None else config.but(drain_timeout=drain_timeout)

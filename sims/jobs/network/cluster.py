@@ -1,9 +1,9 @@
-"""Plays a schedule of network faults through the public API, under default settings."""
+"""Plays a schedule of network faults through the public API."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Collection, Iterable
+from dataclasses import asdict, dataclass, field, fields, replace
 from functools import partial
 from itertools import permutations
 from math import inf
@@ -12,22 +12,37 @@ from typing import Any
 import trio
 from trio import current_time as now
 
-import gossipgroups as gg
+from gossipgroups import Address, Config
 from gossipgroups.process.logs import error_hook
-from sims.harness.coordinators import open_coordinators
 from sims.jobs.fleet.cases import SEEDS, Wait
 from sims.jobs.network import bounds
-from sims.jobs.network.cases import Cut, End, Loss, NetworkCase, Split, Start, Step
+from sims.jobs.network.cases import (
+    Call,
+    Cancel,
+    Cut,
+    End,
+    Loss,
+    NetworkCase,
+    Reload,
+    Split,
+    Stall,
+    Start,
+    Step,
+)
+from sims.jobs.network.libraries import CHECKOUT, Library, previous_release
 from sims.jobs.network.links import Cuts, Links
+from sims.jobs.network.middleboxes import FirewalledNetwork
 from sims.jobs.plain.bounds import formation, handover
 from sims.jobs.plain.cases import GROUP, Case, Work
-from sims.jobs.plain.cluster import Cluster, Member
+from sims.jobs.plain.cluster import Cluster, Episode, JobRun, Member
 
 SEED_PORT = 7946
+FORWARDED_PORTS = 7000
+"""The first of the ports that NAT gateways forward. Each slot has its own."""
 JOIN_TIMEOUT = 86_400.0
 """Stands for a supervisor that starts a process again until a seed answers."""
 START_TIME = 0.01
-"""Seconds in which a process has bound its port, so that the next step can crash it."""
+"""Seconds in which a process binds its port, so that the next step can crash it."""
 
 
 @dataclass(eq=False, kw_only=True)
@@ -35,6 +50,12 @@ class Peer(Member):
     """One process, which is a worker or a seed without jobs."""
 
     port: int
+    library: Library
+    is_seed: bool
+    is_calling: bool
+    calls: list[float] = field(default_factory=list)
+    """When it began to call for the jobs, each time."""
+    call_scope: trio.CancelScope = field(default_factory=trio.CancelScope)
     joined: float = inf
     """When its coordinator had started."""
     stopping: float = inf
@@ -48,45 +69,74 @@ class Peer(Member):
     def is_worker(self) -> bool:
         return self.host not in SEEDS
 
+    @property
+    def is_old(self) -> bool:
+        return self.library is not CHECKOUT
+
+    @property
+    def first_call(self) -> float:
+        return min(self.calls, default=inf)
+
 
 class NetworkCluster(Cluster):
-    """The processes of a case, and their history."""
+    """The processes of a case, and their history. Its episodes are the stalls."""
 
     case: NetworkCase
+    _network: FirewalledNetwork
 
     def __init__(self, case: NetworkCase) -> None:
         super().__init__(case)
         self.peers: list[Peer] = []
         self.links = Links(case.machines)
+        self.rejections = Links(case.machines)
+        """Those of the cuts that answer like closed ports."""
         self.taken_over: dict[Work, float] = {}
         """For each job, the seconds until a majority among `last_sides` ran it. Empty without a majority."""
         self.recovered: dict[Work, float] = {}
         """For each job, the seconds until it ran once, after everything had healed."""
         self._slots: dict[str, Peer] = {}
+        self._seeds = {slot: slot for slot in case.seeds}
+        """The first holder of each seed's name, by the slot that has it now."""
+        self._stalls: dict[str, trio.CancelScope] = {}
 
     async def _play(self) -> None:
         case = self.case
         error_hook.set(self.errors.append)
-        async with open_coordinators(case.seed, list(case.machines), case.line) as self._processes:
-            self._network, self._nursery = self._processes.network, self._processes.nursery
-            for slot in case.hosts:
-                await self._take(Start(slot))
-            self.formed = await self._settle(lambda *both: formation(*both) + case.cleanup, watch=0)
-            self.began = now()
-            for step in case.steps:
-                await self._take(step)
-            self.calm = now()
-            await self._take(Loss(0))
-            await self._take(Split(case.last_sides))
-            if side := self._majority():
-                self.taken_over = await self._await_runs(side)
-            await self._take(Split())
-            for slot in case.hosts:
+        with FirewalledNetwork(case.seed, list(case.machines), case.line, case.idle_timeout) as self._network:
+            async with trio.open_nursery() as self._nursery:
+                await self._form()
+                self.began = now()
+                for step in case.steps:
+                    await self._take(step)
+                self.calm = now()
+                await self._recover()
+                self.ended = now()
+                await self._take(End("".join(self._slots), "crash"))
+                self._nursery.cancel_scope.cancel()
+
+    async def _form(self) -> None:
+        case, network = self.case, self._network
+        network.closed_to_tcp = {network.address(one.host): one.tcp for one in case.special if one.tcp}
+        for slot in case.seeds:
+            network.name(f"seed-{slot}", self._public_host(slot))
+        for slot in case.hosts:
+            await self._take(Start(slot, is_calling=slot not in case.not_calling))
+        self.formed = await self._settle(lambda *both: formation(*both) + case.cleanup, watch=0)
+
+    async def _recover(self) -> None:
+        case = self.case
+        for scope in self._stalls.values():
+            scope.cancel()
+        for step in Loss(0), Split(case.last_sides), Call(case.slots):
+            await self._take(step)
+        if side := self._majority():
+            self.taken_over = await self._await_runs(side)
+        await self._take(Split())
+        if case.promise != "replacement":  # which must hold although the old machines stay off
+            for slot in case.slots:
                 if slot not in self._slots:
                     await self._take(Start(slot))
-            self.recovered = await self._await_runs(case.machines)
-            self.ended = now()
-            await self._take(End("".join(self._slots), "crash"))
+        self.recovered = await self._await_runs(case.machines)
 
     # Observation.
 
@@ -95,7 +145,8 @@ class NetworkCluster(Cluster):
         has_met = all(
             peer.joined < inf and len(peer.coordinator.nodes()) == len(self.peers) for peer in self.peers
         )
-        return has_met and self._runs_once(work, self.case.machines)
+        is_wanted = any(peer.is_worker and peer.is_calling for peer in self.peers)
+        return has_met and (not is_wanted or self._runs_once(work, self.case.machines))
 
     def _runs_once(self, work: Work, hosts: Collection[str]) -> bool:
         runs = [run for run in self._running(work) if run.host in hosts]
@@ -103,16 +154,26 @@ class NetworkCluster(Cluster):
         return is_covered and all(run.cancelled == inf for run in runs)
 
     def _majority(self) -> set[str]:
-        """Return the side, if any, that has a worker, a seed, and more than half of all hosts."""
-        up = {peer.host for peer in self._slots.values()}
+        """Return the side, if any, that has a worker, a seed, and more than half of all votes."""
+        case, up = self.case, {peer.host for peer in self._slots.values()}
+        if case.promise == "replacement":
+            return up
+        voters = set(map(self._public_host, case.machines))
         for host in sorted(up - set(SEEDS)):
             side = up & self.links.side_of(host, now(), now())
+            peers = [peer for peer in self._slots.values() if peer.host in side]
             # Without a seed, processes that have never met cannot find each other.
-            has_seed = any(seed in side and seed in self._slots for seed in self.case.seeds)
-            is_original = all(peer.born < self.began for peer in self._slots.values() if peer.host in side)
-            if 2 * len(side) > len(self.case.machines) and (has_seed or is_original):
+            can_meet = any(peer.is_seed for peer in peers) or all(peer.born < self.began for peer in peers)
+            votes = {self._public_host(one) for one in side if self._has_vote(one, side)}
+            if 2 * len(votes) > len(voters) and can_meet:
                 return side
         return set()
+
+    def _has_vote(self, host: str, side: set[str]) -> bool:
+        """A NAT address helps to take over only if all of its processes are on this side."""
+        case = self.case
+        behind = (slot for slot in case.slots if slot.lower() in case.hosts_at_address_of(host))
+        return not case.machine(host).nat or all(one in self._slots and one.lower() in side for one in behind)
 
     async def _await_runs(self, hosts: Collection[str]) -> dict[Work, float]:
         """Return how long each job takes to run once on these hosts, for as long as a handover takes."""
@@ -140,32 +201,99 @@ class NetworkCluster(Cluster):
 
     # The application.
 
-    def _launch(self, slot: str) -> None:
-        case, number = self.case, next(self._numbers)
-        port = SEED_PORT if slot in case.seeds else SEED_PORT + 1 + number
-        self._slots[slot] = peer = Peer(slot.lower(), f"{slot}{number}", port=port)
-        self.peers.append(peer)
+    def _public_host(self, host: str) -> str:
+        nat = self.case.machine(host).nat
+        return f"192.0.2.{nat}" if nat else self._network.address(host)
+
+    def _fixed_port(self, slot: str) -> int:
+        """Return a port that is unique among the slots if any could share an address."""
+        has_nat = any(machine.nat for machine in self.case.special)
+        return FORWARDED_PORTS + self.case.slots.index(slot) if has_nat else SEED_PORT
+
+    def _launch(self, step: Start) -> Address:
+        """Start a process, and return the address that it will bind."""
+        case, network, number = self.case, self._network, next(self._numbers)
+        slot, host = step.slot, step.slot.lower()
+        machine = case.machine(host)
+        if step.replaces in self._seeds:
+            self._seeds[slot] = self._seeds.pop(step.replaces)
+            network.name(f"seed-{self._seeds[slot]}", self._public_host(host))
+        is_seed = slot in self._seeds
+        port = SEED_PORT + 1 + number
+        if is_seed:
+            port = self._fixed_port(self._seeds[slot])
+        elif machine.nat:
+            port = self._fixed_port(slot) + len(case.slots)  # its successor may have the seed's port
+        address = Address(network.address(host), port)
+        library = network.libraries[address] = previous_release() if machine.is_old else CHECKOUT
         options: dict[str, Any] = {
             "bind": f"0.0.0.0:{port}",
-            "seeds": list(case.seeds),
-            "config": case.config_of(peer.host),
+            "seeds": [f"seed-{seed}:{self._fixed_port(seed)}" for seed in case.seeds],
+            "config": _config_in(library, case.config_of(host)),
             "join_timeout": JOIN_TIMEOUT,
         }
-        self._nursery.start_soon(partial(self._processes.run, peer, partial(self._serve, peer), **options))
+        if machine.nat:
+            network.forward(self._public_host(host), address)
+            options["advertise"] = f"{self._public_host(host)}:{port}"
+        name = f"{slot}{number}"
+        peer = Peer(host, name, port=port, library=library, is_seed=is_seed, is_calling=step.is_calling)
+        self._slots[slot] = peer
+        self.peers.append(peer)
+        self._nursery.start_soon(self._run_process, peer, options)
+        return address
 
-    async def _serve(self, peer: Peer, coordinator: gg.Coordinator) -> None:
-        peer.joined = now()
-        async with coordinator.events() as events, trio.open_nursery() as nursery:
-            nursery.start_soon(self._work, peer)
-            async for _ in events:
-                self._notify()
+    async def _run_process(self, peer: Peer, options: dict[str, Any]) -> None:
+        with peer.scope:
+            await self._network.run(peer.host, self._serve, peer, options)
+        peer.exited.set()
+
+    async def _serve(self, peer: Peer, options: dict[str, Any]) -> None:
+        peer.library.enter_simulation()
+        async with peer.library.api.open_coordinator(peer.name, **options) as peer.coordinator:
+            peer.joined = now()
+            async with peer.coordinator.events() as events, trio.open_nursery() as nursery:
+                if peer.is_worker:
+                    nursery.start_soon(self._work, peer)
+                async for _ in events:
+                    self._notify()
 
     async def _work(self, peer: Peer) -> None:
-        if peer.is_worker:
-            await peer.coordinator.join_group(GROUP, create=True)
-            async with trio.open_nursery() as nursery:
-                for work in self.case.jobs:
-                    nursery.start_soon(self._call, peer, work)
+        await peer.coordinator.join_group(GROUP, create=True)
+        while True:
+            await self._wait_until(lambda: peer.is_calling)
+            peer.calls.append(now())
+            with trio.CancelScope() as peer.call_scope:
+                async with trio.open_nursery() as nursery:
+                    for work in self.case.jobs:
+                        nursery.start_soon(self._offer, peer, work)
+
+    async def _offer(self, peer: Peer, work: Work) -> None:
+        api, job = peer.library.api, partial(self._run_shard, peer, work)
+        if work.shards is None:
+            await api.run_in_one(peer.coordinator, GROUP, job, key=work.key)
+        else:
+            await api.run_shards(peer.coordinator, GROUP, work.shards, job, key=work.key)
+
+    async def _run_shard(self, peer: Peer, work: Work, shard: int = 0) -> None:
+        if peer.has_crashed:  # a simulated crash lets a task run until it first waits
+            await trio.sleep_forever()
+        token = peer.library.api.fencing_token()
+        run = JobRun(
+            peer.host, shard=shard, started=now(), member=peer, work=work, token=token, alive=frozenset()
+        )
+        self.runs.append(run)
+        self._notify()
+        try:
+            await trio.sleep_forever()
+        except trio.Cancelled:
+            run.cancelled = now()
+            self._notify()
+            with trio.CancelScope(shield=True):
+                await trio.sleep(self.case.cleanup_of(peer.host))
+            raise
+        finally:
+            run.ended = now()
+            self._notify()
 
     # Faults.
 
@@ -173,28 +301,74 @@ class NetworkCluster(Cluster):
         match step:
             case Wait(seconds):
                 await trio.sleep(seconds)
-            case Split(sides):
-                pairs = permutations(self.case.machines, 2)
-                apart = (a + b for a, b in pairs if any((a in side) != (b in side) for side in sides))
-                self._set_cuts(frozenset(apart))
-            case Cut(cuts):
-                self._set_cuts(self.links.cuts.union(cuts))
+            case Split(sides, firewall):
+                self._add_cuts(self._links_between(sides), firewall, frozenset(), frozenset())
+            case Cut(cuts, firewall):
+                self._add_cuts(cuts, firewall, self.links.cuts, self.rejections.cuts)
+            case Reload(host, seconds, firewall):
+                before = self.links.cuts, self.rejections.cuts
+                self._add_cuts(self._links_between([host]), firewall, *before)
+                await trio.sleep(seconds)
+                self._set_cuts(*before)
             case Loss(share):
                 self._network.line = replace(self.case.line, loss=share)
-            case Start(slot):
-                self._launch(slot)
+            case Stall(host):
+                if host in self._stalls:
+                    self._stalls[host].cancel()
+                    await trio.sleep(step.gap)
+                self._stalls[host] = trio.CancelScope()
+                self._nursery.start_soon(self._stall, step, self._stalls[host])
+            case Start():
+                address = self._launch(step)
                 await trio.sleep(START_TIME)
+                while not self._network.is_bound(address):  # its host is in a stall
+                    await trio.sleep(START_TIME)
             case End(slots, how):
                 if how == "vanish":
                     slots = "".join(slot for slot in self._slots if slot.lower() in slots.lower())
                 await self._end_all([self._slots.pop(slot) for slot in slots], how)
+            case Call(slots) | Cancel(slots):
+                self._set_calling(slots, is_calling=isinstance(step, Call))
 
-    def _set_cuts(self, cuts: Cuts) -> None:
+    def _set_calling(self, slots: str, *, is_calling: bool) -> None:
+        for slot, peer in self._slots.items():
+            if slot in slots:
+                peer.is_calling = is_calling
+                if not is_calling:
+                    peer.call_scope.cancel()
+        self._notify()
+
+    async def _stall(self, step: Stall, scope: trio.CancelScope) -> None:
+        with scope:
+            while True:
+                self.episodes.append(episode := Episode("stall", step.host, now()))
+                self._network.pause(step.host, busy=True)
+                try:
+                    await trio.sleep(step.hold)
+                finally:
+                    self._network.resume(step.host)
+                    episode.ended = now()
+                await trio.sleep(step.gap)
+
+    def _links_between(self, sides: Collection[str]) -> list[str]:
+        pairs = permutations(self.case.machines, 2)
+        return [a + b for a, b in pairs if any((a in side) != (b in side) for side in sides)]
+
+    def _add_cuts(self, added: Iterable[str], firewall: str, cuts: Cuts, rejecting: Cuts) -> None:
+        self._set_cuts(cuts.union(added), rejecting if firewall == "drop" else rejecting.union(added))
+        if firewall == "reset":
+            self._network.reset_rejected()
+
+    def _set_cuts(self, cuts: Cuts, rejecting: Cuts) -> None:
+        network = self._network
         if cuts != self.links.cuts:
             self.links.change(cuts, now())
-            self._network.heal()
+            network.heal()
             for cut in sorted(cuts):
-                self._network.cut(cut[0], cut[1], both=False)
+                network.cut(cut[0], cut[1], both=False)
+        if rejecting != self.rejections.cuts:
+            self.rejections.change(rejecting, now())
+            network.rejected = {(network.address(cut[0]), network.address(cut[1])) for cut in rejecting}
 
     async def _end_all(self, peers: list[Peer], how: str) -> None:
         for peer in peers:
@@ -208,3 +382,10 @@ class NetworkCluster(Cluster):
         for peer in peers:
             await peer.exited.wait()
             peer.ended = now()
+
+
+def _config_in(library: Library, config: Config) -> Any:
+    """Return these settings in a library's own class, without those that it lacks."""
+    config_class = library.api.Config
+    known = {one.name for one in fields(config_class)}
+    return config_class(**{name: value for name, value in asdict(config).items() if name in known})

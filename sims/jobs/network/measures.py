@@ -6,13 +6,11 @@ from collections import Counter
 from collections.abc import Iterator
 from math import inf
 
-from sims.harness.runs import overlapping
 from sims.jobs.network import bounds
 from sims.jobs.network.cluster import NetworkCluster
-from sims.jobs.network.exceptions import excuse
+from sims.jobs.network.guarantee import broken_assumptions, overlaps, violations
 from sims.jobs.plain.bounds import formation
 from sims.jobs.plain.cases import Work
-from sims.jobs.plain.cluster import JobRun
 from sims.jobs.readings import Reading, without
 
 
@@ -20,26 +18,29 @@ def measure(cluster: NetworkCluster) -> Iterator[Reading]:
     """Yield the readings of every measure."""
     case = cluster.case
     # A cleanup can take all of `drain_timeout`, so a successor that starts any earlier causes an overlap.
-    unexcused = [pair for pair in _overlaps(cluster) if excuse(cluster, *pair) is None]
+    unexcused = violations(cluster)
     yield Reading("overlap", len(unexcused), 0, unexcused[:1])
     for work in case.jobs:
         yield Reading("formation", cluster.formed.get(work, inf), formation(case, work) + case.cleanup, work)
         if cluster.taken_over:
             yield Reading("takeover", cluster.taken_over[work], bounds.recovery(case, work), work)
         yield Reading("recovery", cluster.recovered[work], bounds.recovery(case, work), work)
-        if case.promise:
+        if case.promise == "stalls":
+            yield _moves(cluster, work)
+        elif case.promise in ("exits", "lost", "tie"):
             yield from _idle(cluster, work)
 
 
 def count_excuses(cluster: NetworkCluster) -> Counter[str]:
-    """Count a case once for each exception that it needs, which shows how much the search leaves unjudged."""
-    return Counter({excuse(cluster, *pair) or "none" for pair in _overlaps(cluster)} - {"none"})
+    """Count a case once for each assumption that an overlap broke, to show how much is left unjudged."""
+    return Counter({name for overlap in overlaps(cluster) for name in broken_assumptions(overlap)})
 
 
-def _overlaps(cluster: NetworkCluster) -> Iterator[tuple[JobRun, JobRun]]:
-    for work in cluster.case.jobs:
-        for shard in range(work.count):
-            yield from overlapping(cluster.runs_of(work, shard))
+def _moves(cluster: NetworkCluster, work: Work) -> Reading:
+    """Count the runs that were cancelled while processes stalled, or soon afterwards."""
+    began = min(episode.began for episode in cluster.episodes)
+    cancelled = [run for run in cluster.runs if run.work == work and began <= run.cancelled < cluster.ended]
+    return Reading("moves (stalls)", len(cancelled), 0, cancelled[:1])
 
 
 def _idle(cluster: NetworkCluster, work: Work) -> Iterator[Reading]:

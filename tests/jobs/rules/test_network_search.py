@@ -1,4 +1,4 @@
-"""The search with `--network` passes, needs each of its exceptions, and finds bugs in the quorum rules."""
+"""The search with `--network` passes, and finds bugs in the quorum rules."""
 
 from dataclasses import replace
 
@@ -9,7 +9,7 @@ from gossipgroups.protocol.quorum.electorate import Electorate
 from gossipgroups.protocol.quorum.lease import Lease
 from gossipgroups.protocol.quorum.witness import Witness
 from sims.jobs import End, NetworkCase, Split, Start, Wait, Work, breaks, check
-from sims.jobs.network.cases import SCENARIOS, draw
+from sims.jobs.network.draws import SCENARIOS, draw
 from sims.jobs.network.measures import count_excuses
 from tests.jobs.rules.mutation import mutate
 
@@ -77,16 +77,10 @@ BUGS = {
         "> self._ends_at > since:",
     ),
 }
-EXCEPTIONS = {
-    "outdated worker": replace(TRIO, outdated="c", steps=(Split(("c",)), Wait(30))),
-    "start while cut off": replace(PAIR, steps=(Split(("a",)), Wait(5), End("a"), Start("a"), Wait(15))),
-    "new hosts": replace(PAIR, steps=(Split(("ax",)), Wait(10), Start("x"), Wait(35))),
-    "late regrouping": replace(FIVE, steps=(Split(("abc",)), Wait(80), Split(("ab",)), Wait(50))),
-}
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_bounds_hold_without_an_exception(name):
+def test_bounds_hold_without_any_overlap(name):
     assert not count_excuses(check(CASES[name]))
 
 
@@ -96,12 +90,6 @@ def test_planted_bug_is_found(bug, monkeypatch):
     name, measure, *mutation = BUGS[bug]
     mutate(monkeypatch, *mutation)
     assert breaks(CASES[name], measure)
-
-
-@pytest.mark.parametrize("name", EXCEPTIONS)
-@pytest.mark.harness
-def test_exception_is_still_needed(name):
-    assert list(count_excuses(check(EXCEPTIONS[name]))) == [name]
 
 
 @pytest.mark.extended

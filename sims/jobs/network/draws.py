@@ -1,0 +1,131 @@
+"""Draws a case by seed: first the cluster, then the steps, and then what is special about each machine."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from random import Random
+
+from sims.jobs.fleet.cases import SEEDS, Wait
+from sims.jobs.network import bounds
+from sims.jobs.network.cases import End, NetworkCase, Split, Start, Step
+from sims.jobs.network.machines import draw_machines
+from sims.jobs.network.storms import NEW_HOSTS, Storm, draw_firewall, draw_sides, draw_stall, workers_of
+from sims.jobs.plain import bounds as plain
+from sims.jobs.plain.cases import Work
+
+SCENARIOS = (
+    *("faults", "starts", "lost", "calls", "exits", "replacement", "faults"),
+    *("starts", "regrouping", "calls", "tie", "lost", "stalls"),
+)
+"""Those of `storms.py`, and those that are a case's `promise`."""
+IDLE_TIMEOUT = 240.0
+"""That of Azure's load balancers and NAT gateways."""
+
+
+def scenario_of(seed: int) -> str:
+    return SCENARIOS[seed % len(SCENARIOS)]
+
+
+def draw(seed: int, *, has_majority: bool = False) -> NetworkCase:
+    """Draw a case."""
+    if has_majority:
+        raise ValueError("the jobs of this search have no majority lease; use the plain search")
+    rng, scenario = Random(f"network {seed}"), scenario_of(seed)
+    case = _draw_cluster(rng, seed, scenario)
+    if scenario == "replacement":
+        return draw_machines(rng, _draw_replacement(rng, case))
+    promised = {"exits": _draw_exits, "lost": _draw_loss, "tie": _draw_tie, "stalls": _draw_stalls}
+    if scenario in promised:
+        steps = (_draw_quiet_time(rng, case), *promised[scenario](rng, case))
+        return draw_machines(rng, replace(case, steps=steps, promise=scenario))
+    if scenario == "calls" and rng.random() < 0.3:
+        workers = workers_of(case.hosts)
+        case = replace(case, not_calling="".join(rng.sample(workers, rng.randint(1, len(workers)))))
+    case = replace(case, steps=(_draw_quiet_time(rng, case), *Storm(rng, case, scenario).draw()))
+    case = replace(case, last_sides=draw_sides(rng, case.machines) if rng.random() < 0.5 else ())
+    return draw_machines(rng, case)
+
+
+def _draw_cluster(rng: Random, seed: int, scenario: str) -> NetworkCase:
+    layouts = ["ab", "abcd", "abst", "abcs"]
+    if scenario != "tie":
+        layouts += ["abc", "abc", "abs", "abcde", "abcde", "abcst"]
+    hosts = rng.choice(layouts[1:] if scenario == "lost" else layouts)
+    seeds = "".join(host for host in hosts if host in SEEDS) or hosts[:3]
+    if scenario != "tie" and rng.random() < 0.3:
+        hosts += "".join(rng.sample(workers_of(hosts), rng.choice([1, 2]))).upper()
+    jobs = rng.choice([(Work("0", 7),), (Work("0", 7),), (Work("0"),), (Work("0", 3), Work("1"))])
+    # The wait for a firewall to forget is costly, and matters most to exits.
+    is_forgetful = rng.random() < (0.5 if scenario == "exits" else 0.05)
+    preset, idle_timeout = rng.choice(["lan"] * 7 + ["wan"]), IDLE_TIMEOUT if is_forgetful else None
+    return NetworkCase(hosts, jobs, preset=preset, seeds=seeds, seed=seed, idle_timeout=idle_timeout)
+
+
+def _draw_quiet_time(rng: Random, case: NetworkCase) -> Wait:
+    seconds = case.idle_timeout * rng.uniform(1, 1.5) if case.idle_timeout else rng.uniform(0, 5)
+    return Wait(round(seconds, 2))
+
+
+def _draw_exits(rng: Random, case: NetworkCase) -> Iterator[Step]:
+    """Up to all processes but one worker exit, together or in turn."""
+    survivor = rng.choice(workers_of(case.hosts))
+    others = case.hosts.replace(survivor, "")
+    slots = "".join(rng.sample(others, rng.randint(1, len(others))))
+    for together in [slots] if rng.random() < 0.5 else list(slots):
+        yield End(together, rng.choice(["stop", "crash"]))
+        yield Wait(rng.choice([0, 0.3, 2, 8]))
+    yield Wait(plain.held(case, case.jobs[0]))
+
+
+def _draw_loss(rng: Random, case: NetworkCase) -> Iterator[Step]:
+    """Fewer than half of the hosts are lost, or cut off, for longer than their shards may wait."""
+    survivor = rng.choice(workers_of(case.machines))
+    others = case.machines.replace(survivor, "")
+    lost = "".join(rng.sample(others, rng.randint(1, len(others) // 2)))
+    if rng.random() < 0.3:
+        yield from (draw_stall(rng, lost[0]), Wait(round(rng.uniform(0, 10), 2)))
+    yield End(lost, "vanish") if rng.random() < 0.3 else Split((lost,), draw_firewall(rng))
+    yield Wait(70 * case.config.probe_period)
+
+
+def _draw_tie(rng: Random, case: NetworkCase) -> Iterator[Step]:
+    """The hosts split evenly. Then each worker of one side is replaced in turn, on its own host."""
+    first = rng.choice(workers_of(case.hosts))
+    side = first + "".join(rng.sample(case.hosts.replace(first, ""), len(case.hosts) // 2 - 1))
+    yield Split((side,), draw_firewall(rng))
+    yield Wait(45 * case.config.probe_period)
+    if not set(side) & set(case.seeds):  # no process could join this side
+        return
+    ready = Wait(round(plain.formation(case, case.jobs[0]), 2))
+    has_surge = len(workers_of(side)) == 1 or rng.random() < 0.5
+    for slot in workers_of(side):
+        if has_surge:  # twice, so that the host has its seed's port again
+            yield from (Start(slot.upper()), ready, End(slot), Start(slot), ready, End(slot.upper()), ready)
+        else:
+            yield from (End(slot), Start(slot), ready)
+    yield Wait(plain.held(case, case.jobs[0]))
+
+
+def _draw_stalls(rng: Random, case: NetworkCase) -> Iterator[Step]:
+    """Some hosts compute for a minute, and nothing fails."""
+    yield Wait(round(plain.formation(case, case.jobs[0]), 2))  # for the last moves towards a balance
+    for host in rng.sample(case.machines, rng.randint(1, len(case.machines))):
+        yield draw_stall(rng, host)
+    yield Wait(60)
+
+
+def _draw_replacement(rng: Random, case: NetworkCase) -> NetworkCase:
+    """The oldest worker's machine is switched off and replaced repeatedly, mostly near the rate limit."""
+    period = case.config.probe_period
+    boot = round(rng.choice([0, 5, 5, 20, 40]) * period, 2)
+    shortest = bounds.replacement_interval(case, boot)
+    factor = rng.choice([rng.uniform(0.1, 1), 1, rng.uniform(1, 1.5)])
+    interval = max(boot, shortest * factor)
+    steps: list[Step] = [_draw_quiet_time(rng, case)]
+    workers = workers_of(case.machines)
+    for host in NEW_HOSTS[: rng.randint(2, len(case.machines) + 1)]:
+        oldest, *workers = *workers, host
+        steps += [End(oldest, "vanish"), Wait(boot), Start(host, replaces=oldest)]
+        steps.append(Wait(round(interval - boot, 2)))
+    return replace(case, steps=tuple(steps), promise="replacement" if factor >= 1 else "")

@@ -1,0 +1,152 @@
+"""The guarantee of default jobs: no two runs of a shard overlap, provided that the `ASSUMPTIONS` hold.
+
+Each assumption is judged from the true history, never from what the nodes believed. docs/jobs.md#safety
+repeats their names, so change one only together with the manual.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from itertools import pairwise
+
+from sims.harness.runs import overlapping
+from sims.jobs.network.bounds import retirement
+from sims.jobs.network.cluster import NetworkCluster, Peer
+from sims.jobs.network.overlaps import Overlap
+from sims.jobs.plain.bounds import held, reunion
+from sims.jobs.plain.cluster import JobRun
+
+MAX_STALL_PERIODS = 5
+
+
+def violations(cluster: NetworkCluster) -> list[Overlap]:
+    """Return the overlaps that break the guarantee, because all of its assumptions held."""
+    return [overlap for overlap in overlaps(cluster) if not broken_assumptions(overlap)]
+
+
+def overlaps(cluster: NetworkCluster) -> Iterator[Overlap]:
+    for work in cluster.case.jobs:
+        for shard in range(work.count):
+            for old, new in overlapping(cluster.runs_of(work, shard)):
+                yield Overlap(cluster, old, new)
+
+
+def broken_assumptions(overlap: Overlap) -> list[str]:
+    return [name for name, holds in ASSUMPTIONS.items() if not holds(overlap)]
+
+
+def _is_owner_prompt(overlap: Overlap) -> bool:
+    """No stall of the old owner is long, and its longest stall and its cleanup fit in its `drain_timeout`.
+
+    What happens after the new run's start cannot have caused the overlap.
+    """
+    old, stall = overlap.old, overlap.longest_stall
+    config = overlap.cluster.case.config_of(old.host)
+    cleanup = max(0.0, overlap.new.started - old.cancelled)
+    return stall <= MAX_STALL_PERIODS * config.probe_period and stall + cleanup <= config.drain_timeout
+
+
+def _is_start_informed(overlap: Overlap) -> bool:
+    """Each process that first called during the fault, and has run the shard, could learn of the workers.
+
+    Whoever has seen the run of an uninformed process may succeed it, so the shard's later runs count too.
+    """
+    cluster, new = overlap.cluster, overlap.new
+    uninformed = _uninformed_processes(cluster, overlap.since - reunion(cluster.case))
+    runs = cluster.runs_of(new.work, new.shard)
+    return not any(run.member in uninformed and run.started <= new.started for run in runs)
+
+
+def _are_voters_stable(overlap: Overlap) -> bool:
+    """No new hosts gave a side its majority, and no partition of over a minute turned into another."""
+    cluster, old, new, since = overlap.cluster, overlap.old, overlap.new, overlap.since
+    return not _has_new_hosts(cluster, old, new, since) and not _has_regrouped_late(cluster, new, since)
+
+
+def _is_upgraded(overlap: Overlap) -> bool:
+    """The processes that must handle a hazard which the previous release did not, run this release."""
+    return not any(peer.is_old for concerned in overlap.hazards.values() for peer in concerned)
+
+
+ASSUMPTIONS: dict[str, Callable[[Overlap], bool]] = {
+    "prompt owner": _is_owner_prompt,
+    "informed start": _is_start_informed,
+    "stable voters": _are_voters_stable,
+    "finished upgrade": _is_upgraded,  # until 0.12.0
+}
+
+
+def _uninformed_processes(cluster: NetworkCluster, since: float) -> list[Peer]:
+    """Return the new callers that no informed caller, and no lasting seed, could tell of the others."""
+    uninformed: list[Peer] = []
+    for peer in sorted(cluster.peers, key=lambda one: one.first_call):
+        if max(since, cluster.began) <= peer.first_call <= cluster.ended:
+            starts = [run.started for run in cluster.runs if run.member is peer]
+            until = min([peer.first_call + reunion(cluster.case), *starts])
+            has_informant = any(
+                _knows_workers(cluster, other, peer.first_call)
+                and until < other.stopping
+                and other not in uninformed
+                and cluster.links.were_linked(peer.host, other.host, peer.first_call, until)
+                for other in cluster.peers
+            )
+            if not has_informant:
+                uninformed.append(peer)
+    return uninformed
+
+
+def _knows_workers(cluster: NetworkCluster, peer: Peer, time: float) -> bool:
+    """Return whether a process had called by this time, or was the seed of a caller before the faults."""
+    had_caller = any(other.first_call < cluster.began for other in cluster.peers)
+    return peer.first_call < time or (peer.is_seed and peer.born < cluster.began and had_caller)
+
+
+def _has_new_hosts(cluster: NetworkCluster, old: JobRun, new: JobRun, since: float) -> bool:
+    """Return whether one owner's side had half of the hosts, apart from new ones on the other's side."""
+    began = new.started - held(cluster.case, new.work)
+    for keeper, taker in (old, new), (new, old):
+        side = cluster.links.side_of(keeper.host, began, new.started)
+        others = cluster.links.side_of(taker.host, began, new.started)
+        recent = [peer for peer in cluster.peers if peer.joined <= new.started and began <= peer.ended]
+        added = {
+            peer.host
+            for peer in recent
+            if peer.host in others - {keeper.host} and _is_new_voter(cluster, peer, keeper.host, since)
+        }
+        voters = {peer.host for peer in recent if new.started < peer.stopping} - added
+        if added and 2 * len(side & {peer.host for peer in recent}) >= len(voters):
+            return True
+    return False
+
+
+def _is_new_voter(cluster: NetworkCluster, peer: Peer, observer: str, since: float) -> bool:
+    """Return whether a process started during the faults, on a host that an observer may not have counted.
+
+    A host stays a voter through a restart, unless the observer could see the exit or has retired its vote.
+    """
+    case, links = cluster.case, cluster.links
+    if peer.joined < max(since - reunion(case), cluster.began):
+        return False
+    earlier = [one for one in cluster.peers if one.host == peer.host and one.joined < peer.joined]
+    if not earlier:
+        return True
+    last = max(earlier, key=lambda one: one.stopping)
+    if last.has_vanished:
+        return peer.joined + reunion(case) - last.ended >= retirement(case)
+    has_exited = last.stopping <= peer.joined + reunion(case)
+    until = max(last.ended, peer.joined)
+    return has_exited and peer.host in links.side_of(observer, last.stopping, until)
+
+
+def _has_regrouped_late(cluster: NetworkCluster, new: JobRun, since: float) -> bool:
+    """Return whether a further link was cut after two hosts had been apart for long enough to lose votes."""
+    case, links = cluster.case, cluster.links
+    apart_since: dict[str, float] = {}
+    may_have_retired = False
+    for ((start, end), cuts), (_, later) in pairwise(links.phases(since, new.started)):
+        apart_since = {cut: apart_since.get(cut, start) for cut in cuts}
+        longest = end - min(apart_since.values(), default=end)
+        may_have_retired |= longest >= retirement(case)
+        if may_have_retired and later - cuts:
+            return True
+    return False

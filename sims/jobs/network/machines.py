@@ -1,0 +1,65 @@
+"""Draws what is special about the machines of a case. Each dimension is independent of the others.
+
+A dimension is left out only where the manual says that it ends the case's promise of progress.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from random import Random
+from typing import Any
+
+from sims.jobs.network.cases import Machine, NetworkCase, Stall
+
+CLEANUP_MARGIN = 0.05
+"""Seconds by which the slowest cleanup is shorter than the guarantee allows."""
+
+
+def draw_machines(rng: Random, case: NetworkCase) -> NetworkCase:
+    """Return the case with special machines, and with cleanups that often take all the time that they may."""
+    traits: dict[str, dict[str, Any]] = {host: {} for host in case.machines}
+
+    def some_hosts(share_of_cases: float, at_least: int = 1) -> list[str]:
+        if rng.random() >= share_of_cases:
+            return []
+        return rng.sample(case.machines, rng.randint(at_least, len(case.machines)))
+
+    for number, host in enumerate(some_hosts(0.15), 2):
+        traits[host]["nat"] = number
+    if case.promise in ("", "exits", "stalls"):  # the other promises count one vote for each machine
+        for host in some_hosts(0.2, at_least=2)[:3]:
+            traits[host]["nat"] = 1
+    if case.promise not in ("exits", "stalls"):  # only TCP shows an exit, or that a process is busy
+        policy = rng.choice(["dropped", "refused"])
+        for host in some_hosts(0.25):
+            traits[host]["tcp"] = policy
+    for host in some_hosts(0.15):
+        traits[host]["drain_timeout"] = rng.choice([2.0, 20.0, 40.0])
+    if case.preset == "lan" and case.promise != "replacement":  # whose rate is in probe periods
+        for host in some_hosts(0.12):
+            traits[host]["preset"] = "wan"
+    needs_new_rules = case.promise == "replacement" or (case.promise and case.idle_timeout)
+    if not needs_new_rules:
+        for host in some_hosts(0.2)[: len(case.machines) - 1]:
+            traits[host]["is_old"] = True
+    special = tuple(Machine(host, **traits[host]) for host in case.machines)
+    return _draw_cleanups(rng, replace(case, special=special))
+
+
+def _draw_cleanups(rng: Random, case: NetworkCase) -> NetworkCase:
+    wanted = rng.choice([0.0, 0.5, float("inf"), float("inf")])
+    cleanups = {host: min(wanted, _longest_cleanup(case, host)) for host in case.machines}
+    longest = max(cleanups.values())
+    machines = (
+        replace(machine, cleanup=cleanups[machine.host]) if cleanups[machine.host] < longest else machine
+        for machine in case.special
+    )
+    special = tuple(machine for machine in machines if machine != Machine(machine.host))
+    return replace(case, cleanup=longest, special=special)
+
+
+def _longest_cleanup(case: NetworkCase, host: str) -> float:
+    """One stall can delay the cancellation, and another one the end of the cleanup."""
+    holds = [step.hold for step in case.steps if isinstance(step, Stall) and step.host == host]
+    allowed = case.config_of(host).drain_timeout - 2 * max(holds, default=0) - CLEANUP_MARGIN
+    return max(0.0, round(allowed, 2))

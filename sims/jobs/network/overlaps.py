@@ -1,0 +1,82 @@
+"""Describes two concurrent runs of a shard, and the hazards of the real world that were present."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from functools import cached_property
+
+from sims.jobs.network.cluster import NetworkCluster, Peer
+from sims.jobs.plain.bounds import LEASE_PERIODS, reunion
+from sims.jobs.plain.cluster import JobRun
+
+
+@dataclass(repr=False)
+class Overlap:
+    """`new` started before `old` had ended."""
+
+    cluster: NetworkCluster
+    old: JobRun
+    new: JobRun
+
+    def __repr__(self) -> str:
+        return f"{self.old} and {self.new}, with {', '.join(self.hazards) or 'no hazard'}"
+
+    @cached_property
+    def since(self) -> float:
+        """When the fault began. Its effects last until the network has been whole for a reunion."""
+        return self.cluster.links.last_whole(self.new.started, reunion(self.cluster.case))
+
+    @cached_property
+    def longest_stall(self) -> float:
+        """The old owner's longest stall while its lease and cleanup were due, up to the new run's start."""
+        config = self.cluster.case.config_of(self.old.host)
+        began = self.new.started - LEASE_PERIODS * config.probe_period - config.drain_timeout
+        stalls = self.cluster.episodes_of(self.old.host, ["stall"])
+        relevant = (stall for stall in stalls if began < stall.ended and stall.began < self.new.started)
+        return max((min(stall.ended, self.new.started) - stall.began for stall in relevant), default=0.0)
+
+    @cached_property
+    def hazards(self) -> dict[str, list[Peer]]:
+        """The hazards that were present, each with the processes whose rules must handle it."""
+        case, old, new = self.cluster.case, self.old, self.new
+        owners = [peer for peer in self.cluster.peers if peer is old.member or peer is new.member]
+        hazards = {}
+        if self.longest_stall:
+            hazards["stalls"] = [peer for peer in owners if peer is old.member]
+        if separated := self._separated_at_one_address():
+            hazards["shared address"] = owners + [peer for peer in self._present if peer.host in separated]
+        if self._may_fake_exit():
+            hazards["closed port"] = [peer for peer in self._present if self._reaches_successor(peer)]
+        if case.config_of(old.host) != case.config_of(new.host):
+            hazards["mixed settings"] = owners
+        if any(self.since <= began <= new.started for peer in owners for began in peer.calls[1:]):
+            hazards["late call"] = owners
+        return hazards
+
+    @cached_property
+    def _present(self) -> list[Peer]:
+        """The processes that were up at some time of the fault."""
+        peers = self.cluster.peers
+        return [peer for peer in peers if peer.born <= self.new.started and self.since <= peer.ended]
+
+    def _separated_at_one_address(self) -> set[str]:
+        """Return the hosts that were cut off from another host with the same address."""
+        case, links = self.cluster.case, self.cluster.links
+        return {
+            host
+            for host in case.machines
+            for other in case.hosts_at_address_of(host)
+            if not links.were_linked(host, other, self.since, self.new.started)
+        }
+
+    def _may_fake_exit(self) -> bool:
+        """Return whether a port of the old owner's host looked closed to another host while the owner ran."""
+        cluster, host = self.cluster, self.old.host
+        phases = cluster.rejections.phases(self.since, self.new.started)
+        was_rejected = any(host in cut for _, cuts in phases for cut in cuts)
+        has_crash = any(peer.host == host and peer.ended <= self.new.started for peer in self._present)
+        return was_rejected or (has_crash and bool(cluster.case.machine(host).tcp))
+
+    def _reaches_successor(self, peer: Peer) -> bool:
+        """Nodes pass on the exits that they believe in."""
+        return peer.host in self.cluster.links.side_of(self.new.host, self.since, self.new.started)

@@ -1,0 +1,141 @@
+"""Draws random steps, during which only safety is promised."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import permutations
+from random import Random
+
+from sims.jobs.fleet.cases import SEEDS, Wait
+from sims.jobs.network.cases import (
+    Call,
+    Cancel,
+    Cut,
+    End,
+    Loss,
+    NetworkCase,
+    Reload,
+    Split,
+    Stall,
+    Start,
+    Step,
+)
+
+NEW_HOSTS = "xyzuvwfghijk"
+SHORTEST_HOLD, LONGEST_HOLD = 0.06, 4.95
+
+_FAULTS = {"split": 5, "heal": 1, "cut": 2, "reload": 1, "loss": 1, "stop": 1, "crash": 1, "vanish": 1}
+_WEIGHTS = {
+    "regrouping": {"split": 5, "heal": 1},
+    "faults": _FAULTS | {"stall": 1, "call": 1, "cancel": 1},
+    "starts": _FAULTS | {"stall": 1, "call": 1, "cancel": 1, "restart": 4, "start": 3, "replace": 2},
+    "calls": _FAULTS | {"split": 2, "stall": 1, "call": 14, "cancel": 3, "restart": 2, "start": 1},
+}
+"""How often each scenario draws each kind of step."""
+
+
+def workers_of(slots: Sequence[str]) -> list[str]:
+    return [slot for slot in slots if slot not in SEEDS]
+
+
+def draw_sides(rng: Random, hosts: str) -> tuple[str, ...]:
+    order = "".join(rng.sample(hosts, len(hosts)))
+    size = rng.randint(1, len(order) - 1)
+    return (order[:size], order[size]) if rng.random() < 0.25 else (order[:size],)
+
+
+def draw_firewall(rng: Random) -> str:
+    return rng.choice(["drop"] * 4 + ["reject", "reset"])
+
+
+def draw_stall(rng: Random, host: str) -> Stall:
+    """Draw the hold on a logarithmic scale, because the rules treat short and long stalls differently."""
+    hold = SHORTEST_HOLD * (LONGEST_HOLD / SHORTEST_HOLD) ** rng.random()
+    return Stall(host, round(hold, 2), rng.choice([0.005, 0.02, 0.05, 0.3]))
+
+
+class Storm:
+    """Follows which processes are up, so that each step is possible."""
+
+    def __init__(self, rng: Random, case: NetworkCase, scenario: str) -> None:
+        self._rng, self._case, self._scenario = rng, case, scenario
+        self._up, self._hosts = list(case.hosts), case.machines
+        self._replaced = ""
+
+    def draw(self) -> Iterator[Step]:
+        rng, weights = self._rng, _WEIGHTS[self._scenario]
+        if rng.random() < 0.25:
+            yield from self._draw_step("stall")
+        if self._scenario == "calls" and rng.random() < 0.7:
+            yield from (Cancel(self._case.hosts if rng.random() < 0.5 else self._draw_slots()), Wait(15))
+        for number in range(rng.randint(3, 6)):
+            [kind] = rng.choices(list(weights), list(weights.values()))
+            yield from self._draw_step("split" if number == 0 and rng.random() < 0.6 else kind)
+            long_waits = [80] * 3 if self._scenario == "calls" else [80] * (rng.random() < 0.3)
+            periods = rng.choice([0.01, 0.3, 1, 2, 5, 10, 14, 17, 25, 30, 30, *long_waits])
+            yield Wait(round(periods * rng.uniform(0.9, 1.1) * self._case.config.probe_period, 2))
+
+    def _draw_step(self, kind: str) -> Iterator[Step]:
+        rng = self._rng
+        slot = rng.choice(self._up)
+        match kind:
+            case "split":
+                yield Split(draw_sides(rng, self._hosts), draw_firewall(rng))
+            case "heal":
+                yield from (Split(), Loss(0))
+            case "cut":
+                yield self._draw_cut()
+            case "reload":
+                yield Reload(slot.lower(), rng.choice([0.05, 0.3, 1, 3]), rng.choice(["reject", "reset"]))
+            case "loss":
+                yield Loss(rng.choice([0.05, 0.2, 0.4]))
+            case "stall":
+                yield draw_stall(rng, slot.lower())
+            case "call":
+                yield Call(self._draw_slots())
+            case "cancel":
+                yield Cancel(self._draw_slots())
+            case "restart":
+                yield from (End(slot, rng.choice(["stop", "crash"])), Start(slot, rng.random() < 0.85))
+            case "start":
+                second = "".join(workers_of(self._hosts)).upper()
+                spare = [one for one in self._case.hosts + second + NEW_HOSTS[:3] if one not in self._up]
+                usable = [one for one in spare if one.lower() not in self._replaced]
+                yield self._start(rng.choice(usable or [self._new_host()]))
+            case "replace":
+                yield from self._replace(slot.lower())
+            case _:
+                yield from self._end(slot, kind)
+
+    def _draw_cut(self) -> Cut:
+        rng = self._rng
+        links = ["".join(pair) for pair in permutations(self._hosts, 2)]
+        pairs = rng.sample(links, rng.randint(1, len(self._hosts)))
+        if rng.random() < 0.5:
+            pairs += [pair[::-1] for pair in pairs]
+        return Cut(tuple(pairs), draw_firewall(rng))
+
+    def _draw_slots(self) -> str:
+        return "".join(self._rng.sample(self._up, self._rng.randint(1, len(self._up))))
+
+    def _new_host(self) -> str:
+        return next(host for host in NEW_HOSTS if host not in self._hosts)
+
+    def _start(self, slot: str, replaces: str = "") -> Start:
+        self._up.append(slot)
+        if slot.lower() not in self._hosts:
+            self._hosts += slot.lower()
+        return Start(slot, self._rng.random() < 0.85, replaces)
+
+    def _end(self, slot: str, how: str) -> list[Step]:
+        """End a process or its machine, unless none would be left."""
+        rest = [one for one in self._up if (one.lower() != slot.lower() if how == "vanish" else one != slot)]
+        if not rest:
+            return []
+        self._up = rest
+        return [End(slot, how)]
+
+    def _replace(self, host: str) -> Iterator[Step]:
+        if host not in SEEDS and (ending := self._end(host, "vanish")):
+            self._replaced += host
+            yield from (*ending, Wait(self._rng.choice([0, 5, 20])), self._start(self._new_host(), host))
