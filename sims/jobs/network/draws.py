@@ -10,7 +10,7 @@ from sims.jobs.fleet.cases import SEEDS, Wait
 from sims.jobs.network import bounds
 from sims.jobs.network.cases import End, NetworkCase, Split, Start, Step
 from sims.jobs.network.machines import draw_machines
-from sims.jobs.network.storms import NEW_HOSTS, Storm, draw_firewall, draw_sides, draw_stall, workers_of
+from sims.jobs.network.storms import NEW_HOSTS, Storm, draw_firewall, draw_sides, draw_stalls, workers_of
 from sims.jobs.plain import bounds as plain
 from sims.jobs.plain.cases import Work
 
@@ -35,7 +35,7 @@ def draw(seed: int, *, has_majority: bool = False) -> NetworkCase:
     case = _draw_cluster(rng, seed, scenario)
     if scenario == "replacement":
         return draw_machines(rng, _draw_replacement(rng, case))
-    promised = {"exits": _draw_exits, "lost": _draw_loss, "tie": _draw_tie, "stalls": _draw_stalls}
+    promised = {"exits": _draw_exits, "lost": _draw_loss, "tie": _draw_tie, "stalls": _draw_computation}
     if scenario in promised:
         steps = (_draw_quiet_time(rng, case), *promised[scenario](rng, case))
         return draw_machines(rng, replace(case, steps=steps, promise=scenario))
@@ -83,8 +83,8 @@ def _draw_loss(rng: Random, case: NetworkCase) -> Iterator[Step]:
     survivor = rng.choice(workers_of(case.machines))
     others = case.machines.replace(survivor, "")
     lost = "".join(rng.sample(others, rng.randint(1, len(others) // 2)))
-    if rng.random() < 0.3:
-        yield from (draw_stall(rng, lost[0]), Wait(round(rng.uniform(0, 10), 2)))
+    if rng.random() < 0.4:
+        yield from (*draw_stalls(rng, lost), Wait(round(rng.uniform(0, 10), 2)))
     yield End(lost, "vanish") if rng.random() < 0.3 else Split((lost,), draw_firewall(rng))
     yield Wait(70 * case.config.probe_period)
 
@@ -107,11 +107,10 @@ def _draw_tie(rng: Random, case: NetworkCase) -> Iterator[Step]:
     yield Wait(plain.held(case, case.jobs[0]))
 
 
-def _draw_stalls(rng: Random, case: NetworkCase) -> Iterator[Step]:
+def _draw_computation(rng: Random, case: NetworkCase) -> Iterator[Step]:
     """Some hosts compute for a minute, and nothing fails."""
     yield Wait(round(plain.formation(case, case.jobs[0]), 2))  # for the last moves towards a balance
-    for host in rng.sample(case.machines, rng.randint(1, len(case.machines))):
-        yield draw_stall(rng, host)
+    yield from draw_stalls(rng, case.machines)
     yield Wait(60)
 
 

@@ -48,10 +48,11 @@ def draw_firewall(rng: Random) -> str:
     return rng.choice(["drop"] * 4 + ["reject", "reset"])
 
 
-def draw_stall(rng: Random, host: str) -> Stall:
-    """Draw the hold on a logarithmic scale, because the rules treat short and long stalls differently."""
-    hold = SHORTEST_HOLD * (LONGEST_HOLD / SHORTEST_HOLD) ** rng.random()
-    return Stall(host, round(hold, 2), rng.choice([0.005, 0.02, 0.05, 0.3]))
+def draw_stalls(rng: Random, hosts: str) -> Iterator[Stall]:
+    """Make some of these hosts busy. The scale is logarithmic, because short stalls differ from long ones."""
+    for host in rng.sample(hosts, rng.randint(1, len(hosts))):
+        hold = SHORTEST_HOLD * (LONGEST_HOLD / SHORTEST_HOLD) ** rng.random()
+        yield Stall(host, round(hold, 2), rng.choice([0.005, 0.02, 0.05, 0.3]))
 
 
 class Storm:
@@ -65,12 +66,12 @@ class Storm:
     def draw(self) -> Iterator[Step]:
         rng, weights = self._rng, _WEIGHTS[self._scenario]
         if rng.random() < 0.25:
-            yield from self._draw_step("stall")
-        if self._scenario == "calls" and rng.random() < 0.7:
-            yield from (Cancel(self._case.hosts if rng.random() < 0.5 else self._draw_slots()), Wait(15))
+            yield from draw_stalls(rng, self._hosts)
+        if self._scenario == "calls" and rng.random() < 0.8:
+            yield from (Cancel(self._case.hosts if rng.random() < 0.7 else self._draw_slots()), Wait(15))
         for number in range(rng.randint(3, 6)):
             [kind] = rng.choices(list(weights), list(weights.values()))
-            yield from self._draw_step("split" if number == 0 and rng.random() < 0.6 else kind)
+            yield from self._draw_step("split" if number == 0 and rng.random() < 0.7 else kind)
             long_waits = [80] * 3 if self._scenario == "calls" else [80] * (rng.random() < 0.3)
             periods = rng.choice([0.01, 0.3, 1, 2, 5, 10, 14, 17, 25, 30, 30, *long_waits])
             yield Wait(round(periods * rng.uniform(0.9, 1.1) * self._case.config.probe_period, 2))
@@ -90,7 +91,7 @@ class Storm:
             case "loss":
                 yield Loss(rng.choice([0.05, 0.2, 0.4]))
             case "stall":
-                yield draw_stall(rng, slot.lower())
+                yield from draw_stalls(rng, slot.lower())
             case "call":
                 yield Call(self._draw_slots())
             case "cancel":
