@@ -1,42 +1,20 @@
 """Nodes of a release in the checkout's simulator, so that mixed clusters run in virtual time."""
 
-import atexit
 import random
-import re
-import shutil
-import sys
 from dataclasses import fields
 from functools import cache
 from importlib import import_module
-from importlib.machinery import ModuleSpec
-from importlib.util import module_from_spec
-from pathlib import Path
-from tempfile import mkdtemp
 
 from gossipgroups.testing.connections import SimulatedConnections
 from sims.engine.clock import Clock
 from sims.engine.simulation import CLUSTER
+from sims.harness.releases import import_release
 from tests.support.releases import Release
 
-_OWN_IMPORT = re.compile(r"^(\s*from )gossipgroups\b", re.MULTILINE)
 
-
-@cache
 def _load_package(commit):
-    """Import a release's library under another name, and return that name. Only its imports are rewritten."""
-    name = f"gossipgroups_{commit}"
-    original = Release.from_git(commit).folder / "gossipgroups"
-    folder = Path(mkdtemp(prefix=f"{name}-"))
-    atexit.register(shutil.rmtree, folder, ignore_errors=True)
-    for source in original.rglob("*.py"):
-        copy = folder / source.relative_to(original)
-        copy.parent.mkdir(parents=True, exist_ok=True)
-        copy.write_text(_OWN_IMPORT.sub(rf"\1{name}", source.read_text("utf-8")), "utf-8")
-    # An empty package, because the real `__init__` would also import the runtime.
-    spec = ModuleSpec(name, None, is_package=True)
-    spec.submodule_search_locations = [str(folder)]
-    sys.modules[name] = module_from_spec(spec)
-    return name
+    Release.from_git(commit)  # skips the test if the commit is unavailable
+    return import_release(commit)
 
 
 @cache
