@@ -32,7 +32,13 @@ CASES = {
 }
 BUGS = {
     "the lease never ends": ("cut off", "overlap", Lease.is_valid, "now < self._ends_at", "True"),
-    "the hold omits the cleanup": ("cut off", "overlap", Electorate.__init__, " + config.drain_timeout", ""),
+    "the hold omits the cleanup": (
+        "cut off",
+        "overlap",
+        Electorate.claims_end,
+        "max(self.hold_time, node.hold_time)",
+        "self._lease_time",
+    ),
     "the hold is skipped": ("cut off", "overlap", Takeovers.allowed, "return ~held if", "return -1 if"),
     "the hold is doubled": (
         "cut off",
@@ -51,9 +57,9 @@ BUGS = {
     "an exit counts as a loss": (
         "crashes",
         "idle (exits)",
-        Witness._follow_live_set,
-        "may_run = node_id",
-        "self.exits.refute(node_id, now); may_run = True or node_id",
+        Witness._record_death,
+        "is_doubtful = ",
+        "exits.refute(node_id, now); is_doubtful = True or ",
     ),
     "a tie hands nothing over": (
         "rollout in a tie",
@@ -73,8 +79,8 @@ BUGS = {
         "majority at last",
         "recovery",
         Lease._renew,
-        "> self._ends_at:",
-        "> self._ends_at > since:",
+        "> self._begun_at:",
+        "> self._begun_at and self._ends_at > since:",
     ),
 }
 
