@@ -11,8 +11,8 @@ RETIRE_PERIODS = 60
 REPLACEMENT_PERIODS = 120
 """Probe periods in which all hosts may be replaced, one at a time."""
 PAIR_REPLACEMENT_PERIODS = 70
-SETTLING_PERIODS = 30
-"""Probe periods for which each replacement must be up before the next machine goes off."""
+SETTLING_PERIODS = 8
+"""Probe periods beyond the hold time for which a replacement is up before the next machine goes off."""
 
 
 def retirement(case: NetworkCase) -> float:
@@ -24,7 +24,7 @@ def replacement_interval(case: NetworkCase, boot: float) -> float:
     """The shortest time between two machines going off, if each replacement takes `boot` to start."""
     hosts, period = len(set(case.hosts.lower())), case.config.probe_period
     periods = PAIR_REPLACEMENT_PERIODS if hosts == 2 else REPLACEMENT_PERIODS / hosts
-    return max(periods * period, boot + SETTLING_PERIODS * period)
+    return max(periods * period, boot + held(case, case.jobs[0]) + SETTLING_PERIODS * period)
 
 
 def detection(case: NetworkCase, lost: int) -> float:

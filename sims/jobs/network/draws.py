@@ -34,7 +34,7 @@ def draw(seed: int, *, has_majority: bool = False) -> NetworkCase:
     rng, scenario = Random(f"network {seed}"), scenario_of(seed)
     case = _draw_cluster(rng, seed, scenario)
     if scenario == "replacement":
-        return draw_machines(rng, _draw_replacement(rng, case))
+        return _draw_replacement(rng, case)
     promised = {"exits": _draw_exits, "lost": _draw_loss, "tie": _draw_tie, "stalls": _draw_computation}
     if scenario in promised:
         steps = (_draw_quiet_time(rng, case), *promised[scenario](rng, case))
@@ -84,7 +84,8 @@ def _draw_loss(rng: Random, case: NetworkCase) -> Iterator[Step]:
     others = case.machines.replace(survivor, "")
     lost = "".join(rng.sample(others, rng.randint(1, len(others) // 2)))
     if rng.random() < 0.4:
-        yield from (*draw_stalls(rng, lost), Wait(round(rng.uniform(0, 10), 2)))
+        yield from draw_stalls(rng, lost)
+        yield Wait(round(rng.uniform(0, 10), 2))
     yield End(lost, "vanish") if rng.random() < 0.3 else Split((lost,), draw_firewall(rng))
     yield Wait(70 * case.config.probe_period)
 
@@ -116,15 +117,15 @@ def _draw_computation(rng: Random, case: NetworkCase) -> Iterator[Step]:
 
 def _draw_replacement(rng: Random, case: NetworkCase) -> NetworkCase:
     """The oldest worker's machine is switched off and replaced repeatedly, mostly near the rate limit."""
-    period = case.config.probe_period
-    boot = round(rng.choice([0, 5, 5, 20, 40]) * period, 2)
-    shortest = bounds.replacement_interval(case, boot)
-    factor = rng.choice([rng.uniform(0.1, 1), 1, rng.uniform(1, 1.5)])
-    interval = max(boot, shortest * factor)
-    steps: list[Step] = [_draw_quiet_time(rng, case)]
-    workers = workers_of(case.machines)
-    for host in NEW_HOSTS[: rng.randint(2, len(case.machines) + 1)]:
+    boot = round(rng.choice([0, 5, 5, 20, 40]) * case.config.probe_period, 2)
+    slowness = rng.choice([rng.uniform(0.1, 1), 1, rng.uniform(1, 1.5)])
+    new_hosts = NEW_HOSTS[: rng.randint(2, len(case.machines) + 2)]
+    starts = tuple(Start(host) for host in new_hosts)
+    workers, steps = workers_of(case.machines), list[Step]([_draw_quiet_time(rng, case)])
+    # The machines come first, because the rate depends on their settings.
+    case = draw_machines(rng, replace(case, steps=starts, promise="replacement" if slowness >= 1 else ""))
+    uptime = max(0.0, slowness * bounds.replacement_interval(case, boot) - boot)
+    for host in new_hosts:
         oldest, *workers = *workers, host
-        steps += [End(oldest, "vanish"), Wait(boot), Start(host, replaces=oldest)]
-        steps.append(Wait(round(interval - boot, 2)))
-    return replace(case, steps=tuple(steps), promise="replacement" if factor >= 1 else "")
+        steps += [End(oldest, "vanish"), Wait(boot), Start(host, replaces=oldest), Wait(round(uptime, 2))]
+    return replace(case, steps=tuple(steps))
