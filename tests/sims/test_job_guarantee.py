@@ -34,6 +34,14 @@ OUTSIDE = {
         "finished upgrade",
         replace(TRIO, steps=CUT_OFF, special=(Machine("a", preset="wan", is_old=True),)),
     ),
+    "handover beside an old process's duplicate": (
+        "finished upgrade",
+        replace(
+            PAIR,
+            steps=(Split(("b",), "reset"), Wait(45), Start("B"), Wait(15), End("b"), Wait(15)),
+            special=(Machine("a", is_old=True),),
+        ),
+    ),
 }
 WITHIN = {
     "no hazard": (replace(TRIO, steps=CUT_OFF), []),

@@ -64,8 +64,13 @@ def _are_voters_stable(overlap: Overlap) -> bool:
 
 
 def _is_upgraded(overlap: Overlap) -> bool:
-    """The processes that must handle a hazard which the previous release did not, run this release."""
-    return not any(peer.is_old for concerned in overlap.hazards.values() for peer in concerned)
+    """The processes that must handle a hazard which the previous release did not, run this release.
+
+    If the old run began as a duplicate for that reason, the rightful owner's successors overlap it too.
+    """
+    origins = [earlier for earlier in overlaps(overlap.cluster) if earlier.new is overlap.old]
+    concerned = (peers for one in (overlap, *origins) for peers in one.hazards.values())
+    return not any(peer.is_old for peers in concerned for peer in peers)
 
 
 ASSUMPTIONS: dict[str, Callable[[Overlap], bool]] = {
