@@ -56,7 +56,8 @@ class Electorate:
         self._doubt_timeout = inf if config.doubt_timeout is None else config.doubt_timeout
         self._knows_claims_from = -inf
         """Before this time, its copies of the peers' claims may date from a time without a majority."""
-        self._is_outvoting = True
+        self._all_voters = 0
+        """The voters at the last count, if every absent node had a vote."""
         self._max_doubt = MAX_DOUBT_PERIODS * config.probe_period
         self._doubt_ends_at = inf
         """When the present lack of a majority has lasted for `MAX_DOUBT_PERIODS`."""
@@ -142,23 +143,42 @@ class Electorate:
         nodes = self._state.replica.nodes
         return {nodes[node_id].address.host for node_id in node_ids}
 
-    def count(self) -> Tally:
+    def count(self, now: float) -> Tally:
         """Drop the absent nodes that have returned or exited, and count the votes."""
         hosts, exited, silent = self.hosts, self._exited(), self.silent()
         self._drop_accounted_for()
-        absent = tuple(self._absence_of(node) for node in self.absent.values())
+        self._all_voters = self._count_hosts(self.absent.values())
+        absent_voters = self._absent_voters(silent, now)
+        absent = tuple(map(self._absence_of, absent_voters))
         misses_worker = any(one.is_worker for one in absent) or not silent.isdisjoint(self._workers.ids)
-        vacated = hosts.with_only(exited)
-        absent_hosts = {one.address.host for one in absent}
         unreached = hosts.with_only(exited | silent)
-        lost_hosts = {host for host in absent_hosts if host not in hosts or host in vacated}
         return Tally(
-            voters=len(hosts) - len(vacated) + len(lost_hosts),
+            voters=self._count_hosts(absent_voters),
             reached=len(hosts) - len(unreached),
             has_all_workers=not misses_worker,
             absent=absent,
-            divided=len(self._forwarding_hosts([*self.absent, *silent]) - unreached),
+            divided=len(self._forwarding_hosts([*(one.node_id for one in absent), *silent]) - unreached),
         )
+
+    def _absent_voters(self, silent: set[NodeId], now: float) -> list[AbsentNode]:
+        """Return the absent nodes, except those that were lost long before any worker fell silent.
+
+        Such nodes have no say in this node's jobs, but may get one with a call in another group.
+        """
+        nodes, changed_at = self._state.replica.nodes, self._state.sightings.changed_at
+        silent_since = [changed_at.get(node_id, now) for node_id in silent & self._workers.ids]
+        for worker in filter(self._is_worker, self.absent.values()):
+            patience = nodes[worker.node_id].silent_timeout if worker.node_id in nodes else 0.0
+            silent_since.append(worker.lost_at - patience)
+        fault_began = min(silent_since, default=now)
+        return [node for node in self.absent.values() if fault_began < node.lost_at + self._vote_time]
+
+    def _count_hosts(self, absent: Iterable[AbsentNode]) -> int:
+        """Return the number of hosts that have a present node, or one of these."""
+        vacated = self.hosts.with_only(self._exited())
+        absent_hosts = {node.address.host for node in absent}
+        lost_hosts = {host for host in absent_hosts if host not in self.hosts or host in vacated}
+        return len(self.hosts) - len(vacated) + len(lost_hosts)
 
     def _forwarding_hosts(self, node_ids: Iterable[NodeId]) -> set[str]:
         """Return the hosts that have a live node, and that forward a port to one of these nodes."""
@@ -180,31 +200,35 @@ class Electorate:
         alive. A lasting one does, because a suspect with a long `Config.silent_timeout` could renew that
         node's lease until its claims have ended.
         """
-        self._is_outvoting = self._outvotes(tally)
-        self._doubt_ends_at = inf if self._is_outvoting else min(self._doubt_ends_at, now + self._max_doubt)
-        if has_lease and self._is_outvoting:
+        self._doubt_ends_at = inf if tally.has_majority else min(self._doubt_ends_at, now + self._max_doubt)
+        if has_lease and tally.has_majority:
             self._knows_claims_from = min(self._knows_claims_from, now + self._lease_time)
+            outvotes_all = bool(self.absent) and self._outvotes_all(tally)
             for node in self.absent.values():
-                node.outvoted_at = min(node.outvoted_at, now)
+                if outvotes_all or self._is_worker(node):
+                    node.outvoted_at = min(node.outvoted_at, now)
+                else:
+                    node.outvoted_at, node.claims = inf, None
         elif not has_lease or now >= self._doubt_ends_at or self._lacks_live_majority(tally):
             self._knows_claims_from = inf
             for node in self.absent.values():
                 node.outvoted_at, node.claims = inf, None
 
-    def _outvotes(self, tally: Tally) -> bool:
-        """Return whether the absent nodes cannot be running any job that this node might call.
+    def _outvotes_all(self, tally: Tally) -> bool:
+        """Return whether no absent node can be running a job that this node may call later.
 
         That all workers answer is not enough between two calls, or beside the jobs of another group.
         """
-        if tally.has_most_hosts:
-            return True
+        has_most_hosts = 2 * tally.won > self._all_voters
         called = self._workers.called_tags
         misses_member = any(node.works_in(called) for node in self.absent.values())
-        return tally.has_all_workers and bool(called) and not misses_member
+        return has_most_hosts or (bool(called) and not misses_member)
 
     def _lacks_live_majority(self, tally: Tally) -> bool:
         """Return whether this side would lack a majority even if all suspects refuted."""
-        not_ours = self.hosts.with_only(self._exited()) | self._forwarding_hosts(self.absent)
+        not_ours = self.hosts.with_only(self._exited()) | self._forwarding_hosts(
+            one.node_id for one in tally.absent
+        )
         return 2 * (len(self.hosts) - len(not_ours)) <= tally.voters
 
     def retire(self, tally: Tally, now: float) -> bool:
@@ -226,32 +250,35 @@ class Electorate:
         return {
             node_id: node
             for node_id, node in self.absent.items()
-            if node.works_in(self._workers.tags) and now < self.claims_end(node)
+            if self._is_worker(node) and now < self.claims_end(node)
         }
 
     def claims_in_force(self, now: float) -> dict[NodeId, ClaimRecords | None]:
         """Return the claims of every absent worker. Those that have ended can return with a tie."""
         holders = self.holders(now)
-        workers = (node for node in self.absent.values() if node.works_in(self._workers.tags))
+        workers = filter(self._is_worker, self.absent.values())
         return {node.node_id: node.claims if node.node_id in holders else {} for node in workers}
 
     def next_change(self, tally: Tally, now: float) -> float:
         """Return when the next claims or votes end, or are restored."""
         claims_end = map(self.claims_end, self.holders(now).values())
         votes_end = (self._vote_ends_at(node, tally) for node in self.absent.values())
-        doubt_ends_at = self._doubt_ends_at if now < self._doubt_ends_at else inf
-        return min((*claims_end, *votes_end, doubt_ends_at))
+        timers = [self._doubt_ends_at, *(node.lost_at + self._vote_time for node in self.absent.values())]
+        return min((*claims_end, *votes_end, *(time for time in timers if now < time)), default=inf)
 
     def _vote_ends_at(self, node: AbsentNode, tally: Tally) -> float:
         ends_at = node.expires_at
-        if self._is_outvoting:
+        if tally.has_majority:
             ends_at = min(ends_at, max(node.lost_at + self._vote_time, self.claims_end(node)))
         # A host that is alone is far more likely to be cut off than to be the last of three or more.
-        is_cut_off = tally.reached == 1 and tally.voters > 2
+        is_cut_off = tally.reached == 1 and self._all_voters > 2
         return ends_at if is_cut_off else min(ends_at, node.lost_at + self._doubt_timeout)
 
     def _absence_of(self, node: AbsentNode) -> Absence:
-        return Absence(node.node_id, node.name, node.address, node.works_in(self._workers.tags))
+        return Absence(node.node_id, node.name, node.address, self._is_worker(node))
+
+    def _is_worker(self, node: AbsentNode) -> bool:
+        return node.works_in(self._workers.tags)
 
 
 def _machine_of(node: NodeRegister) -> str | Address:

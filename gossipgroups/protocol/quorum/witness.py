@@ -246,7 +246,7 @@ class Witness:
 
     def _count(self, now: float) -> Tally:
         """Count the votes, and apply the result to the lease and to the absent nodes."""
-        tally = self._electorate.count()
+        tally = self._electorate.count(now)
         if self._workers.groups:
             misses_worker = any(one.is_worker for one in tally.absent)
             self._lease.count(tally, misses_worker or self._electorate.has_remote_worker(), now)

@@ -269,3 +269,15 @@ def test_closed_port_alone_releases_only_the_claims_of_a_local_process(host, wai
     figures = play(scene, named("w", 2) if waits else ["w0"])
     assert not figures.is_stuck
     assert figures.idle >= HOLD if waits else figures.idle < DETECTION
+
+
+@long
+def test_hosts_that_are_cut_off_with_a_patient_worker_keep_their_votes():
+    async def scene(fleet):
+        fleet.config = CONFIG.but(silent_timeout=90)
+        fleet.start("new0")
+        await trio.sleep(8)
+        await fleet.cut_off(["w0", "w1"], 90 + 2 * HOLD)
+        return fleet.figures().twice
+
+    assert play(scene, [*named("w", 2), *named("other", 3)]) == 0

@@ -246,3 +246,33 @@ def test_worker_that_joins_between_a_crash_and_its_detection_learns_of_the_exit(
         return fleet.figures().idle
 
     assert play(scene, named("w", 3), ["w0"]) < DETECTION
+
+
+@long
+def test_lost_members_of_a_group_that_was_called_once_do_not_delay_a_later_failover():
+    async def scene(fleet):
+        for name, coordinator in fleet.coordinators.items():
+            await coordinator.join_group("all", create=True)
+            if name.startswith("w"):
+                await run_in_one(coordinator, "all", trio.lowlevel.checkpoint)
+        fleet.power_off(*named("laptop", 4))
+        await trio.sleep(80)
+        fleet.power_off("w2")
+        await trio.sleep(30)
+        return fleet.figures().is_stuck
+
+    assert not play(scene, [*named("w", 3), *named("laptop", 4)], ["w0"])
+
+
+@long
+def test_hosts_that_a_seed_lost_long_ago_do_not_delay_the_replacement_of_a_worker():
+    async def scene(fleet):
+        fleet.power_off(*named("laptop", 3))
+        await trio.sleep(90)
+        fleet.power_off("w0")
+        await trio.sleep(10)
+        fleet.start("new0")
+        await trio.sleep(30)
+        return fleet.figures().is_stuck
+
+    assert not play(scene, ["s0", "w0", *named("laptop", 3)], ["s0"])
