@@ -33,6 +33,8 @@ class _Watch:
     node_ids: list[NodeId] = field(default_factory=list)
     target: NodeRegister | None = None
     """A live node of the process, if it has one."""
+    is_late: bool = False
+    """Whether it has waited for a free place, and has never opened. Its process may have exited meanwhile."""
     attempt: Attempt | None = None
     """The connection, while it is pending or open."""
     opened_at: float = inf
@@ -93,8 +95,8 @@ class Exits:
         return any(node_id in watch.node_ids for watch in self._watches.values() if watch.opened_at < inf)
 
     def is_watched(self, node_id: NodeId) -> bool:
-        """Return whether a node has a watch, which need not have opened."""
-        return any(node_id in watch.node_ids for watch in self._watches.values())
+        """Return whether a node has a watch that could have seen its exit, had the network allowed that."""
+        return any(node_id in watch.node_ids for watch in self._watches.values() if not watch.is_late)
 
     def choose(self, live: Iterable[NodeRegister], absent: Iterable[NodeId]) -> None:
         """Watch the first of these live nodes, and keep the open watches of the absent ones.
@@ -111,7 +113,9 @@ class Exits:
         for watch in self._watches.values():
             watch.target = None
         for listener, nodes in _first_processes(live).items():
-            watch = self._watches[listener] = before.get(listener) or _Watch()
+            watch = self._watches[listener] = before.get(listener) or _Watch(
+                is_late=len(before) >= MAX_WATCHES
+            )
             watch.node_ids = [*filter(missed.__contains__, watch.node_ids), *(one.node_id for one in nodes)]
             watch.target = nodes[0]
 
@@ -146,7 +150,7 @@ class Exits:
         if watch is None or watch.attempt != attempt:
             return
         if change is TcpEvent.OPENED:
-            watch.opened_at = now
+            watch.opened_at, watch.is_late = now, False
             for node_id in watch.node_ids:
                 self.refute(node_id, now)
             return

@@ -276,3 +276,15 @@ def test_hosts_that_a_seed_lost_long_ago_do_not_delay_the_replacement_of_a_worke
         return fleet.figures().is_stuck
 
     assert not play(scene, ["s0", "w0", *named("laptop", 3)], ["s0"])
+
+
+@long
+def test_kill_of_more_processes_than_are_watched_hands_over_at_once(monkeypatch):
+    monkeypatch.setattr(exits, "MAX_WATCHES", 2)
+
+    async def scene(fleet):
+        fleet.kill(*named("w", 7)[1:])
+        await trio.sleep(20)
+        return fleet.figures().idle
+
+    assert play(scene, named("w", 7), ["w0"]) < DETECTION
