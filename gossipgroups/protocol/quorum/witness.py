@@ -116,10 +116,8 @@ class Witness:
     def on_probe_end(self, probe: Probe, is_acked: bool) -> None:
         """Handle the ack or the timeout of a probe."""
         was_due, is_regular = self._lease.is_due(self._stepped_at), probe.purpose is Purpose.ROUND
-        # An ack from this host says nothing about the other voters.
-        is_sample = is_regular and probe.address.host != self._state.own.address.host
         sent_at = probe.begun - probe.stalled
-        self._lease.on_probe(probe.target, sent_at, is_regular=is_sample, is_acked=is_acked)
+        self._lease.on_probe(probe.target, sent_at, is_regular=is_regular, is_acked=is_acked)
         if is_acked and (self.exits.refute(probe.target, probe.begun) or was_due or not is_regular):
             self._deadline = -inf
 
