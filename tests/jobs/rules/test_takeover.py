@@ -3,7 +3,10 @@
 import pytest
 
 from gossipgroups import Majority
+from gossipgroups.jobs.rules.job import Job
+from gossipgroups.jobs.rules.record import Claim, Participant
 from gossipgroups.jobs.rules.takeover import Takeovers
+from gossipgroups.protocol.quorum.standing import Standing
 from sims.jobs import Case, Fault, Work, check
 from sims.jobs.plain.bounds import detection, handover, held
 
@@ -42,3 +45,15 @@ def test_majority_lease_is_not_delayed(monkeypatch):
     monkeypatch.setattr(Takeovers, "_claimed", lambda *arguments: pytest.fail("it read an absent claim"))
     _, starts = takeover("vanish", "e", majority=Majority(5))
     assert len(starts) == 2
+
+
+def test_old_claim_of_a_returning_peer_frees_no_shard_of_an_absent_one():
+    job = Job("g", b"", 3)
+    takeovers, own, standing = Takeovers(job), Claim(job.arguments), Standing(holders={b"absent": None})
+    staying = Participant(b"staying", 0.0, own._replace(running=0b001, version=1))
+    returning = Participant(b"returning", 0.0, own._replace(running=0b010, version=1))
+    assert takeovers.allowed(standing, own, [staying]) == 0b001
+    for _ in range(2):
+        assert takeovers.allowed(standing, own, [staying, returning]) == 0b001
+    updated = returning._replace(claim=own._replace(running=0b100, version=2))
+    assert takeovers.allowed(standing, own, [staying, updated]) == 0b101
