@@ -210,6 +210,15 @@ class NetworkCluster(Cluster):
         has_nat = any(machine.nat for machine in self.case.special)
         return FORWARDED_PORTS + self.case.slots.index(slot) if has_nat else SEED_PORT
 
+    def _forwarded_port(self, slot: str) -> int:
+        """Return the port of a slot's previous process behind NAT, unless a successor has taken that."""
+        host, spare = slot.lower(), self._fixed_port(slot) + len(self.case.slots)
+        neighbours = self.case.hosts_at_address_of(host)
+        taken = {self._fixed_port(seed) for other, seed in self._seeds.items() if other in neighbours}
+        taken |= {peer.port for peer in self._slots.values() if peer.host in neighbours}
+        previous = [peer.port for peer in self.peers if peer.name.startswith(slot)]
+        return previous[-1] if previous and previous[-1] not in taken else spare
+
     def _launch(self, step: Start) -> Address:
         """Start a process, and return the address that it will bind."""
         case, network, number = self.case, self._network, next(self._numbers)
@@ -223,7 +232,7 @@ class NetworkCluster(Cluster):
         if is_seed:
             port = self._fixed_port(self._seeds[slot])
         elif machine.nat:
-            port = self._fixed_port(slot) + len(case.slots)  # its successor may have the seed's port
+            port = self._forwarded_port(slot)
         address = Address(network.address(host), port)
         library = network.libraries[address] = previous_release() if machine.is_old else CHECKOUT
         options: dict[str, Any] = {

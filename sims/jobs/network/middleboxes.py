@@ -42,8 +42,11 @@ class FirewalledNetwork(SimulatedNetwork):
 
     def forward(self, public_host: str, private: Address) -> None:
         """Put a host behind NAT, and forward the UDP and TCP ports of this number to it."""
+        public = Address(public_host, private.port)
+        if self._forwarded.get(public, private) != private:
+            self._udp.translation.forget_ports()  # or the open flows would still lead to the previous host
         self.translate(private.host, public_host, {private.port: private.port})
-        self._forwarded[Address(public_host, private.port)] = private
+        self._forwarded[public] = private
 
     def destination_of(self, address: Address) -> Address:
         return self._forwarded.get(address, address)
