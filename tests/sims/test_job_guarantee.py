@@ -34,6 +34,10 @@ OUTSIDE = {
         "finished upgrade",
         replace(TRIO, steps=CUT_OFF, special=(Machine("a", preset="wan", is_old=True),)),
     ),
+    "old owner behind a firewall that resets connections": (
+        "finished upgrade",
+        replace(TRIO, steps=(Split(("a",), "reset"), Wait(45)), special=(Machine("a", is_old=True),)),
+    ),
     "handover beside an old process's duplicate": (
         "finished upgrade",
         replace(

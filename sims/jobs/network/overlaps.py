@@ -46,7 +46,7 @@ class Overlap:
         if separated := self._separated_at_one_address():
             hazards["shared address"] = owners + [peer for peer in self._present if peer.host in separated]
         if self._may_fake_exit():
-            hazards["closed port"] = [peer for peer in self._present if self._reaches_successor(peer)]
+            hazards["closed port"] = [peer for peer in self._present if self._reaches_an_owner(peer)]
         if case.config_of(old.host) != case.config_of(new.host):
             hazards["mixed settings"] = owners
         if any(self.since <= began <= new.started for peer in owners for began in peer.calls[1:]):
@@ -77,6 +77,7 @@ class Overlap:
         has_crash = any(peer.host == host and peer.ended <= self.new.started for peer in self._present)
         return was_rejected or (has_crash and bool(cluster.case.machine(host).tcp))
 
-    def _reaches_successor(self, peer: Peer) -> bool:
-        """Nodes pass on the exits that they believe in."""
-        return peer.host in self.cluster.links.side_of(self.new.host, self.since, self.new.started)
+    def _reaches_an_owner(self, peer: Peer) -> bool:
+        """Nodes pass on the exits that they believe in. A false one also lets the old owner keep its lease."""
+        links, hosts = self.cluster.links, (self.old.host, self.new.host)
+        return any(peer.host in links.side_of(host, self.since, self.new.started) for host in hosts)
