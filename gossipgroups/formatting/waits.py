@@ -33,10 +33,16 @@ def describe_cause(votes: Votes) -> str:
         return (
             f"it has met no other host, and the seeds {_abridge(list(votes.silent_seeds), 'seed')} are silent"
         )
-    if 2 * votes.reached > votes.voters:  # the lease has ended before the suspicions have caught up
-        count = f"too few of the {votes.voters} voting hosts answer in time"
-    else:
+    reaches_absent_host = len({host for _, host in votes.absent}) > votes.voters - votes.reached
+    if 2 * votes.reached <= votes.voters:
         count = f"it reaches only {votes.reached} of {votes.voters} voting hosts"
+    elif reaches_absent_host:
+        count = (
+            f"it reaches {votes.reached} of {votes.voters} voting hosts, but the address of a NAT does not "
+            "count while a machine behind it is absent"
+        )
+    else:  # the lease has ended before the suspicions have caught up
+        count = f"too few of the {votes.voters} voting hosts answer in time"
     return f"{count}; absent: {describe_nodes(votes.absent)}" if votes.absent else count
 
 
@@ -46,7 +52,7 @@ def describe_remedy(votes: Votes) -> str:
         return "The wait ends when another host answers, or within 60 s of the node's start"
     if not votes.absent:
         return "The wait ends when they answer again; check the network and the load of this host"
-    ends = "The wait ends when absent hosts return, or new ones make a majority"
+    ends = "The wait ends when absent hosts return"
     is_cut_off = votes.reached == 1 and votes.voters > 2
     if is_cut_off:
         ends += ". This host may well be the one that is cut off"
@@ -57,8 +63,8 @@ def describe_remedy(votes: Votes) -> str:
     hosts = sorted({host for _, host in votes.absent})
     arguments = " ".join(hosts) if len(hosts) <= MAX_NAMES_SHOWN else "HOST..."
     return (
-        f"{ends}. Absent nodes may still be running the jobs; once you are sure that they are down, run "
-        f"'gossipgroups forget {arguments}'"
+        f"{ends}. Absent nodes may still be running the jobs; once you are sure that they are down, start new "
+        f"hosts until they make a majority, or run 'gossipgroups forget {arguments}'"
     )
 
 
@@ -77,7 +83,7 @@ def describe_hold(votes: Votes) -> str:
     """Return why the jobs of outvoted workers have not moved yet."""
     return (
         f"lost: {describe_nodes(votes.outvoted)}. A lost host's jobs move once it can no longer be running "
-        "them, which takes 22 s with the default settings"
+        "them, which takes 22 s with the default settings. Without TCP, a crash looks like a loss"
     )
 
 

@@ -155,3 +155,10 @@ def test_the_description_of_a_large_loss_is_short_and_printable():
     assert text.isprintable()
     assert len(text) < 2000
     assert "and 192 more hosts" in text
+
+
+def test_wait_for_a_machine_behind_a_reached_address_names_the_nat():
+    votes = Votes(is_waiting=True, voters=2, reached=2, absent=(("a", "10.0.0.1"),))
+    assert "the address of a NAT does not count" in describe_wait("b", votes)
+    assert "NAT" not in describe_wait("b", votes._replace(reached=1))
+    assert "NAT" not in describe_wait("b", votes._replace(voters=3))

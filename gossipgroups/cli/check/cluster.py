@@ -23,7 +23,10 @@ MAX_LISTENERS = 128
 _TCP_FAULTS = {
     Tcp.SILENT: ("times out", "allow TCP between the hosts, with a fixed listener_port if necessary"),
     Tcp.UNREACHABLE: ("is rejected", "allow TCP between the hosts, with a fixed listener_port if necessary"),
-    Tcp.REFUSED: ("is refused", "fix the port with bind, and allow or publish it for TCP as for UDP"),
+    Tcp.REFUSED: (
+        "is refused",
+        "allow or publish that port for TCP, after giving the node a fixed one if necessary",
+    ),
     Tcp.PROXIED: ("ends at a proxy", "set listener_port, and exclude it from the proxy"),
 }
 
@@ -115,12 +118,13 @@ def choose_listeners(snapshots: Iterable[Snapshot], node: NodeReport | None) -> 
 def diagnose_listeners(outcomes: Mapping[NodeRegister, Tcp]) -> Iterator[Finding]:
     """Yield findings from TCP connections to peers that replied over UDP."""
     for outcome, (problem, advice) in _TCP_FAULTS.items():
-        peers = sorted(f"{peer.name} ({peer.listener})" for peer in outcomes if outcomes[peer] is outcome)
+        peers = sorted(f"{peer.name} (TCP {peer.listener})" for peer in outcomes if outcomes[peer] is outcome)
         if peers:
             yield note(
                 Cause.TCP,
                 f"UDP reaches {name_list(tuple(peers))}, but TCP from this machine {problem}. A busy process "
-                f"there may be declared dead, and a killed one is detected later: {advice}",
+                f"there may be declared dead, and the jobs of a killed one wait as if its machine were lost: "
+                f"{advice}",
             )
     if set(outcomes.values()) == {Tcp.ACCEPTED}:
         yield good(Cause.TCP, f"TCP reaches the {len(outcomes)} process(es) tested")

@@ -289,6 +289,6 @@ class Witness:
             has_jobs=int(report.has_jobs),
             is_waiting=int(report.is_waiting),
             voters=report.tally.voters,
-            reached=report.tally.won,
+            reached=report.tally.reached,
         )
         return with_page(answer, [*electorate.absent.values(), *suspects], now)

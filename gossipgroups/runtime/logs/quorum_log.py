@@ -170,7 +170,7 @@ def _votes_of(report: QuorumReport, config: Config) -> Votes:
         is_waiting=report.is_waiting or bool(silent_seeds),
         has_jobs=report.has_jobs,
         voters=tally.voters,
-        reached=tally.won,
+        reached=tally.reached,
         absent=_on_hosts(tally.absent),
         outvoted=_on_hosts(one for one in tally.absent if one.is_worker and is_holding),
         silent_seeds=() if report.is_waiting else tuple(map(str, silent_seeds)),

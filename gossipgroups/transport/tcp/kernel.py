@@ -197,7 +197,8 @@ class KernelConnections:
             listener.has_met_proxy = True
             logger.warning(
                 "TCP connections to %(address)s end at a proxy, so a busy process there may be declared "
-                "dead; exclude its listener_port from the proxy, and run `gossipgroups check`",
+                "dead, and the jobs of a killed one wait as if its machine were lost; exclude its "
+                "listener_port from the proxy, and run `gossipgroups check`",
                 address=peer,
             )
 
