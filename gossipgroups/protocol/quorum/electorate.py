@@ -46,7 +46,10 @@ class Electorate:
         """The live nodes, as of the witness's last step."""
         self._lease_time = LEASE_PERIODS * config.probe_period
         self.hold_time = hold_time_of(config)
-        """For how long an outvoted worker's claims stay in force at least. Those of 0.12.0 state no time."""
+        """For how long an outvoted worker's claims stay in force at least.
+
+        If this node is the one that is cut off, its own lease must end first.
+        """
         self.timed_out: tuple[Absence, ...] = ()
         """The workers whose claims `Config.doubt_timeout` has ended most recently."""
         self._state = state
