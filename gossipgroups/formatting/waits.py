@@ -63,8 +63,8 @@ def describe_remedy(votes: Votes) -> str:
     hosts = sorted({host for _, host in votes.absent})
     arguments = " ".join(hosts) if len(hosts) <= MAX_NAMES_SHOWN else "HOST..."
     return (
-        f"{ends}. Absent nodes may still be running the jobs; once you are sure that they are down, start new "
-        f"hosts until they make a majority, or run 'gossipgroups forget {arguments}'"
+        f"{ends}. Absent nodes may still be running the jobs; once you are sure that they are down, start "
+        f"new hosts until they make a majority, or run 'gossipgroups forget {arguments}'"
     )
 
 

@@ -6,7 +6,8 @@ each host of a live or absent node has one vote.
 
 - A node keeps its runs while half of the voters answer (`lease.py`).
 - It starts runs only with more than half, and an absent worker's claims stay in force until that worker's
-  lease and cleanup have ended (`electorate.py`, `hold_time.py`). Two sides of a partition therefore never do one each.
+  lease and cleanup have ended (`electorate.py`, `hold_time.py`). Two sides of a partition therefore never
+  do one each.
 - A process that has exited neither votes nor holds claims (`exits.py`).
 - A new process takes over its peers' list of absent nodes (`inquiries.py`), or waits for its seeds if it
   has no peers (`silent_seeds.py`).

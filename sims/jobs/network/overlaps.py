@@ -78,6 +78,6 @@ class Overlap:
         return was_rejected or (has_crash and bool(cluster.case.machine(host).tcp))
 
     def _reaches_an_owner(self, peer: Peer) -> bool:
-        """Nodes pass on the exits that they believe in. A false one also lets the old owner keep its lease."""
+        """Nodes pass on the exits that they believe in. A false one also renews the old owner's lease."""
         links, hosts = self.cluster.links, (self.old.host, self.new.host)
         return any(peer.host in links.side_of(host, self.since, self.new.started) for host in hosts)
