@@ -100,6 +100,7 @@ def test_closure_passes_a_forgetful_firewall_only_with_timely_keepalives(
         return await pair.events_within(1), await pair.events_within(500)
 
     monkeypatch.setattr(binding, "KEEPALIVE_SECONDS", keepalive)
+    monkeypatch.setattr(binding, "KEEPALIVE_RETRY_SECONDS", 75)
     assert simulate(script, idle_timeout=240) == (at_once, later)
 
 

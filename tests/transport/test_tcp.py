@@ -24,7 +24,6 @@ from tests.support.tcp import LOOPBACK, Process, in_gossip_loop, next_changes
 from tests.support.waiting import LIMIT, eventually, free_port
 
 HOSTS = [LOOPBACK, pytest.param("::1", marks=pytest.mark.skipif(not has_ipv6(), reason="requires IPv6"))]
-DEFAULT_KEEPALIVE_INTERVAL = 75
 
 
 @needs_loopback_range
@@ -314,7 +313,8 @@ def test_watch_survives_a_lost_keepalive_behind_a_firewall_that_forgets_after_fo
             local.maintain([attempt])
             option = local._sockets[attempt].getsockopt
             assert option(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
-            assert option(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE) + DEFAULT_KEEPALIVE_INTERVAL < 240
+            idle_time = option(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE)
+            assert idle_time + option(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL) < 240
             local.close()
 
     in_gossip_loop(test)

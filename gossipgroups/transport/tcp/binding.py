@@ -17,9 +17,10 @@ from gossipgroups.transport.udp.interface import family
 
 # From linux/in.h. The socket module lacks it if Python was built with old headers.
 _IP_BIND_ADDRESS_NO_PORT = 24
-KEEPALIVE_SECONDS = 150
+KEEPALIVE_SECONDS, KEEPALIVE_RETRY_SECONDS = 210, 10
 """A firewall that has forgotten an idle connection drops its closure, and Azure's forget after 240 s. This
-leaves time for one retry, which Linux and macOS send after 75 s."""
+leaves time for a late timer and a retry. With `wan`, keepalives are much of a large cluster's idle traffic.
+"""
 
 
 def open_client(bound_host: str, target: Address) -> socket.socket:
@@ -51,3 +52,4 @@ def keep_alive(sock: socket.socket) -> None:
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPALIVE, KEEPALIVE_SECONDS)
         else:
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEPALIVE_SECONDS)
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, KEEPALIVE_RETRY_SECONDS)

@@ -88,7 +88,9 @@ class _Connections(SimulatedConnections):
         library = network.libraries[address]
         self._network = network
         self._events = library.module("protocol.swim.connections").TcpEvent
-        self._keepalive_time = library.module("transport.tcp.binding").KEEPALIVE_SECONDS
+        binding = library.module("transport.tcp.binding")
+        self._keepalive_time = binding.KEEPALIVE_SECONDS
+        self._retry_time = getattr(binding, "KEEPALIVE_RETRY_SECONDS", KEEPALIVE_INTERVAL)  # until 0.12.0
         self._requested: Sequence[Attempt] = ()
         self._originals: dict[Attempt, Attempt] = {}
         """Each attempt as the node made it, by its translation."""
@@ -150,7 +152,7 @@ class _Connections(SimulatedConnections):
             self._record(attempt, TcpEvent.FAILED)
         elif self._is_forgotten(attempt) or not self._makes_round_trip(attempt.listener):
             retry = partial(self._probe, attempt, unanswered + 1)
-            self._network.call_later(KEEPALIVE_INTERVAL, self.address, retry)
+            self._network.call_later(self._retry_time, self.address, retry)
         elif listener is not None and (self, attempt) in listener._accepted:
             self._note_segment(attempt)
         else:
