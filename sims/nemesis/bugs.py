@@ -169,7 +169,7 @@ _BUGS = [
         quorum.takeovers,
         "an absent worker's claims never end",
         "protocol/quorum/electorate.py",
-        " and now < node.outvoted_at + self.hold_time",
+        " and now < self.claims_end(node)",
         "",
         _ONE_LONG_CUT,
     ),
