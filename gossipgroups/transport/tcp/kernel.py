@@ -49,9 +49,7 @@ class Listener:
         try:
             self._socket, self.is_marked = _listen(Address(host, port))
         except OSError:
-            if not port:
-                raise
-            # Another local process may have the same settings.
+            # The number is free only for UDP, or another local process has the same settings.
             self._socket, self.is_marked = _listen(Address(host, 0))
         self.port: int = self._socket.getsockname()[1]
         loop.watch(self._socket, EVENT_READ, self._accept)
@@ -241,7 +239,8 @@ def open_connections(datagrams: Datagrams, config: Config) -> KernelConnections 
         _listeners.set(listeners)
     if host not in listeners:
         try:
-            listeners[host] = Listener(loop, host, config.listener_port)
+            # A firewall rule or a published port for the UDP port's number then serves both protocols.
+            listeners[host] = Listener(loop, host, config.listener_port or datagrams.address.port)
         except OSError as error:
             logger.info(
                 "cannot listen for TCP on %(address)s, so peers will detect a crash more slowly: %(error)s",
