@@ -109,7 +109,7 @@ class Lease:
         self._asked_at -= seconds
         self._grace_ends_at -= seconds
         self._acked_at = {node_id: sent_at - seconds for node_id, sent_at in self._acked_at.items()}
-        self._streak.clear()  # the suspicions on which it relies are late too
+        self._streak = deque((sent_at - seconds for sent_at in self._streak), maxlen=STREAK)
 
     def forget(self, node_id: NodeId) -> None:
         """Drop a node that is no longer live."""

@@ -11,6 +11,7 @@ from gossipgroups.protocol.quorum.lease import GRACE_PERIODS, LEASE_PERIODS, Lea
 from gossipgroups.protocol.quorum.standing import Tally
 from gossipgroups.testing import Line
 from sims.overlaps.fleet import named, play
+from tests.support.ordinary_work import record_calls
 
 TALLY, HOSTS = Tally(voters=3, reached=3), [[b"b"], [b"c"]]
 ROUND_TRIP = 0.01
@@ -133,3 +134,18 @@ def test_minute_of_stalls_moves_no_job(stall, loss):
         return fleet.figures().starts
 
     assert play(scene, named("w", 3), line=Line(loss=loss)) == 0
+
+
+@pytest.mark.long
+def test_short_stalls_do_not_make_a_node_ping_its_voters(monkeypatch):
+    pings = record_calls(monkeypatch, Lease, "_ping_voters", when=lambda *arguments: True)
+
+    async def scene(fleet):
+        pings.clear()
+        for _ in range(15):
+            await fleet.pause("w0", 0.1, is_busy=True)
+            await trio.sleep(1.37)
+        return fleet.coordinators["w0"].stats()["stalls"]
+
+    assert play(scene, named("w", 12))
+    assert not pings
