@@ -9,21 +9,18 @@ It therefore counts towards a majority only while no node behind a forwarded por
 
 from __future__ import annotations
 
-from bisect import bisect_left
-from collections.abc import Callable, Iterable, Iterator
-from itertools import chain, filterfalse
+from collections.abc import Iterable
 from math import inf
 
 from gossipgroups.config import Config
-from gossipgroups.protocol.ids import Address, NodeId
+from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.quorum.absent import AbsentNode
 from gossipgroups.protocol.quorum.exits import Exits
 from gossipgroups.protocol.quorum.hold_time import hold_time_in, hold_time_of
-from gossipgroups.protocol.quorum.hosts import Hosts
-from gossipgroups.protocol.quorum.lease import LEASE_PERIODS, Ackers
+from gossipgroups.protocol.quorum.lease import LEASE_PERIODS
+from gossipgroups.protocol.quorum.peers import Peers
 from gossipgroups.protocol.quorum.standing import Absence, ClaimRecords, Tally
 from gossipgroups.protocol.quorum.workers import Workers
-from gossipgroups.protocol.registers import NodeRegister
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.status import Status
 
@@ -42,8 +39,8 @@ class Electorate:
 
     def __init__(self, state: State, workers: Workers, exits: Exits, config: Config) -> None:
         self.absent: dict[NodeId, AbsentNode] = {}
-        self.hosts = Hosts()
-        """The live nodes, as of the witness's last step."""
+        self.peers = Peers(state, workers, exits)
+        self._hosts = self.peers.hosts
         self._lease_time = LEASE_PERIODS * config.probe_period
         self.hold_time = hold_time_of(config)
         """For how long an outvoted worker's claims stay in force at least.
@@ -85,70 +82,9 @@ class Electorate:
         elif node.node_id not in self._state.live and now < node.lost_at + self._doubt_timeout:
             self.absent[node.node_id] = node
 
-    def _exited(self) -> set[NodeId]:
-        """Return the live nodes whose exit the failure detector has yet to find. The others are *present*."""
-        return self._exits.node_ids & self.hosts.node_ids
-
-    def peers(self, *, only_workers: bool = False) -> Iterator[NodeId]:
-        """Return the other present nodes, workers first. They follow this node's id, to spread the load.
-
-        The result is lazy, because a large cluster has far more of them than most callers need.
-        """
-        ids = self._state.live.ids
-        position, is_worker = bisect_left(ids, self._state.me), self._workers.ids.__contains__
-        ring = ids[position + 1 :] + ids[:position]
-        ordered = chain(filter(is_worker, ring), filterfalse(is_worker, () if only_workers else ring))
-        return filterfalse(self._exits.node_ids.__contains__, ordered)
-
-    def watched_nodes(self) -> Iterator[NodeRegister]:
-        """Yield the nodes in other processes, with those first whose exits matter most."""
-        nodes, own_listener = self._state.replica.nodes, self._state.own.listener
-        # The exited ones come last. A new connection would show that they have not exited after all.
-        for node_id in chain(self.peers(), sorted(self._exited())):
-            if nodes[node_id].listener != own_listener:
-                yield nodes[node_id]
-
-    def is_local(self, node: NodeRegister) -> bool:
-        """Return whether a node is known to run on this machine."""
-        return _machine_of(node) == _machine_of(self._state.own)
-
-    def has_remote_worker(self) -> bool:
-        """Return whether a present worker is on another machine."""
-        nodes = self._state.replica.nodes
-        return not all(self.is_local(nodes[node_id]) for node_id in self.peers(only_workers=True))
-
-    def other_hosts(self) -> list[Ackers]:
-        """Return the peers on each other host."""
-        hosts = self._group_peers(lambda node: node.address.host)
-        hosts.pop(self._state.own.address.host, None)
-        return list(hosts.values())
-
-    def other_worker_machines(self) -> list[Ackers]:
-        """Return the peers on each other machine that has a worker. Any forwarded port may lead to one."""
-        machines = self._group_peers(_machine_of)
-        machines.pop(_machine_of(self._state.own), None)
-        return [node_ids for node_ids in machines.values() if not self._workers.ids.isdisjoint(node_ids)]
-
-    def _group_peers[K](self, key: Callable[[NodeRegister], K]) -> dict[K, Ackers]:
-        nodes, suspects = self._state.replica.nodes, self._state.live.suspects
-        groups: dict[K, Ackers] = {}
-        for node_id in sorted(self.peers(), key=suspects.__contains__):
-            groups.setdefault(key(nodes[node_id]), []).append(node_id)
-        return groups
-
-    def silent(self) -> set[NodeId]:
-        """Return the suspects that may be on the other side of a partition."""
-        live = self._state.live
-        return {node_id for node_id in live.suspects - live.busy if node_id not in self._exits}
-
-    def hosts_of(self, node_ids: Iterable[NodeId]) -> set[str]:
-        """Return the hosts of nodes that are in the replica."""
-        nodes = self._state.replica.nodes
-        return {nodes[node_id].address.host for node_id in node_ids}
-
     def count(self, now: float) -> Tally:
         """Drop the absent nodes that have returned or exited, and count the votes."""
-        hosts, exited, silent = self.hosts, self._exited(), self.silent()
+        hosts, exited, silent = self._hosts, self.peers.exited(), self.peers.silent()
         self._drop_accounted_for()
         self._all_voters = self._count_hosts(self.absent.values())
         absent_voters = self._absent_voters(silent, now)
@@ -178,21 +114,21 @@ class Electorate:
 
     def _count_hosts(self, absent: Iterable[AbsentNode]) -> int:
         """Return the number of hosts that have a present node, or one of these."""
-        vacated = self.hosts.with_only(self._exited())
+        vacated = self._hosts.with_only(self.peers.exited())
         absent_hosts = {node.address.host for node in absent}
-        lost_hosts = {host for host in absent_hosts if host not in self.hosts or host in vacated}
-        return len(self.hosts) - len(vacated) + len(lost_hosts)
+        lost_hosts = {host for host in absent_hosts if host not in self._hosts or host in vacated}
+        return len(self._hosts) - len(vacated) + len(lost_hosts)
 
     def _forwarding_hosts(self, node_ids: Iterable[NodeId]) -> set[str]:
         """Return the hosts that have a live node, and that forward a port to one of these nodes."""
         known = filter(None, map(self._state.replica.nodes.get, node_ids))
-        return {node.address.host for node in known if node.is_forwarded and node.address.host in self.hosts}
+        return {node.address.host for node in known if node.is_forwarded and node.address.host in self._hosts}
 
     def _drop_accounted_for(self) -> None:
         live, nodes = self._state.live, self._state.replica.nodes
         for node_id, node in list(self.absent.items()):
             has_left = node_id in nodes and nodes[node_id].status is Status.LEFT
-            if has_left or node_id in live or node_id in self._exits or self.hosts.nodes_at(node.address):
+            if has_left or node_id in live or node_id in self._exits or self._hosts.nodes_at(node.address):
                 del self.absent[node_id]
 
     def follow_majority(self, tally: Tally, has_lease: bool, now: float) -> None:
@@ -229,10 +165,9 @@ class Electorate:
 
     def _lacks_live_majority(self, tally: Tally) -> bool:
         """Return whether this side would lack a majority even if all suspects refuted."""
-        not_ours = self.hosts.with_only(self._exited()) | self._forwarding_hosts(
-            one.node_id for one in tally.absent
-        )
-        return 2 * (len(self.hosts) - len(not_ours)) <= tally.voters
+        divided = self._forwarding_hosts(one.node_id for one in tally.absent)
+        not_ours = self._hosts.with_only(self.peers.exited()) | divided
+        return 2 * (len(self._hosts) - len(not_ours)) <= tally.voters
 
     def retire(self, tally: Tally, now: float) -> bool:
         """Drop the absent nodes whose votes have ended, and return whether there were any."""
@@ -282,8 +217,3 @@ class Electorate:
 
     def _is_worker(self, node: AbsentNode) -> bool:
         return node.works_in(self._workers.tags)
-
-
-def _machine_of(node: NodeRegister) -> str | Address:
-    """Return a value that two nodes share only if they run on the same machine."""
-    return node.address if node.is_forwarded else node.address.host

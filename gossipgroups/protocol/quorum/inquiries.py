@@ -115,12 +115,12 @@ class Inquiries:
         return is_healthy and node_id != self._state.me
 
     def _healthy_seeds(self) -> list[NodeId]:
-        advertised = chain.from_iterable(map(self._electorate.hosts.nodes_at, self._seeds.in_order))
+        advertised = chain.from_iterable(map(self._electorate.peers.hosts.nodes_at, self._seeds.in_order))
         seeds = filter(self._can_answer, chain(advertised, self._seeds.repliers))
         return list(dict.fromkeys(islice(seeds, MAX_SEEDS)))
 
     def _healthy_workers(self) -> list[NodeId]:
-        workers = self._electorate.peers(only_workers=True)
+        workers = self._electorate.peers.in_order(only_workers=True)
         return list(islice(filterfalse(self._state.live.suspects.__contains__, workers), MAX_WATCHES))
 
     def _ask(self, node_id: NodeId, now: float) -> None:

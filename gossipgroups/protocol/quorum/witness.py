@@ -52,6 +52,7 @@ class Witness:
         self._workers = Workers(state.me, state.replica, state.live)
         self.exits = Exits(is_authentic, self._ping)
         self._electorate = Electorate(state, self._workers, self.exits, config)
+        self._peers = self._electorate.peers
         self._lease = Lease(config.probe_period, self._ping)
         ack_timeout = detector.prober.ack_timeout
         self._inquiries = Inquiries(
@@ -85,8 +86,8 @@ class Witness:
             for one in state.live.lost - state.live.disconnected
         }
         recent = sorted(node_id for node_id in lost_at if now < lost_at[node_id] + SEED_MEMORY)
-        live_hosts = electorate.hosts_of(state.live.ids)
-        is_outnumbered = len(electorate.hosts_of(recent) - live_hosts) > len(live_hosts)
+        live_hosts = self._peers.hosts_of(state.live.ids)
+        is_outnumbered = len(self._peers.hosts_of(recent) - live_hosts) > len(live_hosts)
         for node_id in recent:
             node = electorate.describe(node_id, lost_at[node_id], lost_at[node_id] + SEED_MEMORY)
             node.claims = None  # it cannot know whether it has had a majority
@@ -107,8 +108,8 @@ class Witness:
     def on_merged(self, register: Register) -> None:
         """Handle a register that has changed the replica."""
         if isinstance(register, NodeRegister):
-            if register.node_id in self._electorate.hosts.node_ids:  # it may have moved
-                self._electorate.hosts.put(register.node_id, register.address)
+            if register.node_id in self._peers.hosts.node_ids:  # it may have moved
+                self._peers.hosts.put(register.node_id, register.address)
             self._deadline, self._have_nodes_changed = -inf, True
         elif isinstance(register, MembershipRegister) and self._workers.on_record(register):
             self._deadline, self._have_nodes_changed = -inf, True
@@ -176,7 +177,7 @@ class Witness:
         electorate, seeds = self._electorate, self._silent_seeds
         has_lease, holders = self._lease.is_valid(now), electorate.holders(now)
         # In a tie, each side may hand over its own shards, once it knows which workers are on the other.
-        silent_workers = sorted(electorate.silent() & self._workers.ids)
+        silent_workers = sorted(self._peers.silent() & self._workers.ids)
         is_settled_tie = tally.is_tie and all(map(self._dies_late, silent_workers))
         claims = electorate.claims_in_force(now)
         if is_settled_tie:
@@ -214,12 +215,12 @@ class Witness:
         live, nodes = self._state.live, self._state.replica.nodes
         if not live.changed:
             return
-        changed, known = sorted(live.changed), self._electorate.hosts.node_ids
+        changed, known = sorted(live.changed), self._peers.hosts.node_ids
         live.changed, self._have_nodes_changed = set(), True
         for node_id in [node_id for node_id in changed if node_id in known and node_id not in live]:
             if node_id in nodes and nodes[node_id].status is Status.DEAD:
                 self._record_death(nodes[node_id], now)
-            self._electorate.hosts.remove(node_id)
+            self._peers.hosts.remove(node_id)
             self._workers.ids.discard(node_id)
             self._lease.forget(node_id)
             self._inquiries.forget(node_id)
@@ -231,7 +232,7 @@ class Witness:
     def _record_death(self, node: NodeRegister, now: float) -> None:
         """Count a dead node as absent, unless its closed port shows an exit (`exits.py`)."""
         node_id, exits = node.node_id, self.exits
-        is_doubtful = exits.is_watched(node_id) and not self._electorate.is_local(node)
+        is_doubtful = exits.is_watched(node_id) and not self._peers.is_local(node)
         if is_doubtful or node_id in self._state.live.lost or exits.is_connected(node_id):
             self._electorate.absent[node_id] = self._electorate.describe(node_id, now, now + self._memory)
         else:
@@ -239,7 +240,7 @@ class Witness:
 
     def _add_live(self, node_ids: list[NodeId]) -> None:
         for node_id in node_ids:
-            self._electorate.hosts.put(node_id, self._state.replica.nodes[node_id].address)
+            self._peers.hosts.put(node_id, self._state.replica.nodes[node_id].address)
         self._workers.add(node_ids)
 
     def _count(self, now: float) -> Tally:
@@ -247,10 +248,10 @@ class Witness:
         tally = self._electorate.count(now)
         if self._workers.groups:
             misses_worker = any(one.is_worker for one in tally.absent)
-            self._lease.count(tally, misses_worker or self._electorate.has_remote_worker(), now)
+            self._lease.count(tally, misses_worker or self._peers.has_remote_worker(), now)
             if self._lease.is_due(now):  # only this visits every node
-                workers = [] if misses_worker else self._electorate.other_worker_machines()
-                self._lease.step(tally, self._electorate.other_hosts(), workers, now)
+                workers = [] if misses_worker else self._peers.other_worker_machines()
+                self._lease.step(tally, self._peers.other_hosts(), workers, now)
         self._electorate.follow_majority(tally, self._lease.is_valid(now), now)
         return tally
 
@@ -261,7 +262,7 @@ class Witness:
             self.exits.reconnect()
         if own.listener is not None:  # a process that cannot accept connections makes none
             if self._have_nodes_changed or tally.absent != self.report.tally.absent:
-                self.exits.choose(self._electorate.watched_nodes(), self._electorate.absent)
+                self.exits.choose(self._peers.watched_nodes(), self._electorate.absent)
             self.exits.connect(now)
         self._have_nodes_changed = False
         self._inquiries.step(tally.has_majority, now)
@@ -279,7 +280,7 @@ class Witness:
         if now >= self.deadline:
             self.step(now)
         electorate, report, tags = self._electorate, self.report, self._workers.tags | {ANY_JOB}
-        suspects = [electorate.describe(node_id, now, now + self._memory) for node_id in electorate.silent()]
+        suspects = [electorate.describe(node_id, now, now + self._memory) for node_id in self._peers.silent()]
         is_running = report.has_jobs and report.has_lease and report.tally.has_majority
         can_vouch = is_running and not self._inquiries.is_new(now)
         answer = empty_answer(after, self._config)._replace(
