@@ -56,8 +56,8 @@ class Electorate:
         self._doubt_timeout = inf if config.doubt_timeout is None else config.doubt_timeout
         self._knows_claims_from = -inf
         """Before this time, its copies of the peers' claims may date from a time without a majority."""
-        self._all_voters = 0
-        """The voters at the last count, if every absent node had a vote."""
+        self._full_tally = Tally()
+        """The last count as it would be if every absent node had a vote."""
         self._max_doubt = MAX_DOUBT_PERIODS * config.probe_period
         self._doubt_ends_at = inf
         """When the present lack of a majority has lasted for `MAX_DOUBT_PERIODS`."""
@@ -84,15 +84,21 @@ class Electorate:
 
     def count(self, now: float) -> Tally:
         """Drop the absent nodes that have returned or exited, and count the votes."""
-        hosts, exited, silent = self._hosts, self.peers.exited(), self.peers.silent()
         self._drop_accounted_for()
-        self._all_voters = self._count_hosts(self.absent.values())
+        silent = self.peers.silent()
+        tally = self._full_tally = self._count_with(self.absent.values(), silent)
         absent_voters = self._absent_voters(silent, now)
+        return tally if len(absent_voters) == len(self.absent) else self._count_with(absent_voters, silent)
+
+    def _count_with(self, absent_voters: Iterable[AbsentNode], silent: set[NodeId]) -> Tally:
+        hosts, exited = self._hosts, self.peers.exited()
         absent = tuple(map(self._absence_of, absent_voters))
         misses_worker = any(one.is_worker for one in absent) or not silent.isdisjoint(self._workers.ids)
-        unreached = hosts.with_only(exited | silent)
+        vacated, unreached = hosts.with_only(exited), hosts.with_only(exited | silent)
+        absent_hosts = {one.address.host for one in absent}
+        lost_hosts = {host for host in absent_hosts if host not in hosts or host in vacated}
         return Tally(
-            voters=self._count_hosts(absent_voters),
+            voters=len(hosts) - len(vacated) + len(lost_hosts),
             reached=len(hosts) - len(unreached),
             has_all_workers=not misses_worker,
             absent=absent,
@@ -111,13 +117,6 @@ class Electorate:
             silent_since.append(worker.lost_at - patience)
         fault_began = min(silent_since, default=now)
         return [node for node in self.absent.values() if fault_began < node.lost_at + self._vote_time]
-
-    def _count_hosts(self, absent: Iterable[AbsentNode]) -> int:
-        """Return the number of hosts that have a present node, or one of these."""
-        vacated = self._hosts.with_only(self.peers.exited())
-        absent_hosts = {node.address.host for node in absent}
-        lost_hosts = {host for host in absent_hosts if host not in self._hosts or host in vacated}
-        return len(self._hosts) - len(vacated) + len(lost_hosts)
 
     def _forwarding_hosts(self, node_ids: Iterable[NodeId]) -> set[str]:
         """Return the hosts that have a live node, and that forward a port to one of these nodes."""
@@ -142,7 +141,7 @@ class Electorate:
         self._doubt_ends_at = inf if tally.has_majority else min(self._doubt_ends_at, now + self._max_doubt)
         if has_lease and tally.has_majority:
             self._knows_claims_from = min(self._knows_claims_from, now + self._lease_time)
-            outvotes_all = bool(self.absent) and self._outvotes_all(tally)
+            outvotes_all = bool(self.absent) and self._outvotes_all()
             for node in self.absent.values():
                 if outvotes_all or self._is_worker(node):
                     node.outvoted_at = min(node.outvoted_at, now)
@@ -153,15 +152,14 @@ class Electorate:
             for node in self.absent.values():
                 node.outvoted_at, node.claims = inf, None
 
-    def _outvotes_all(self, tally: Tally) -> bool:
+    def _outvotes_all(self) -> bool:
         """Return whether no absent node can be running a job that this node may call later.
 
         That all workers answer is not enough between two calls, or beside the jobs of another group.
         """
-        has_most_hosts = 2 * tally.won > self._all_voters
         called = self._workers.called_tags
         misses_member = any(node.works_in(called) for node in self.absent.values())
-        return has_most_hosts or (bool(called) and not misses_member)
+        return self._full_tally.has_most_hosts or (bool(called) and not misses_member)
 
     def _lacks_live_majority(self, tally: Tally) -> bool:
         """Return whether this side would lack a majority even if all suspects refuted."""
@@ -209,7 +207,7 @@ class Electorate:
         if tally.has_majority:
             ends_at = min(ends_at, max(node.lost_at + self._vote_time, self.claims_end(node)))
         # A host that is alone is far more likely to be cut off than to be the last of three or more.
-        is_cut_off = tally.reached == 1 and self._all_voters > 2
+        is_cut_off = tally.reached == 1 and self._full_tally.voters > 2
         return ends_at if is_cut_off else min(ends_at, node.lost_at + self._doubt_timeout)
 
     def _absence_of(self, node: AbsentNode) -> Absence:

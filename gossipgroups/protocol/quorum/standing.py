@@ -50,14 +50,9 @@ class Tally(NamedTuple):
     """The `reached` hosts that are a NAT's address, behind which another machine may be out of reach."""
 
     @property
-    def won(self) -> int:
-        """The votes that the nodes out of reach cannot use."""
-        return self.reached - self.divided
-
-    @property
     def has_most_hosts(self) -> bool:
         """Whether the nodes out of reach have fewer than half of the votes."""
-        return 2 * self.won > self.voters
+        return 2 * (self.reached - self.divided) > self.voters
 
     @property
     def is_tie(self) -> bool:

@@ -32,6 +32,11 @@ CASES = {
         TRIO,
         steps=(Cancel("abc"), Wait(5), Split(("a",)), Wait(10), Call("c"), Wait(70), Call("a"), Wait(40)),
     ),
+    "late calls on both sides of a shared NAT address": replace(
+        TRIO,
+        steps=(Cancel("abc"), Wait(5), Split(("a",)), Wait(100), Call("abc"), Wait(30)),
+        special=tuple(Machine(host, nat=1) for host in "abc"),
+    ),
     "owner with a slower preset": replace(TRIO, steps=CUT_OFF, special=(Machine("a", preset="wan"),)),
     "owner with a longer drain_timeout": replace(
         TRIO,
