@@ -128,8 +128,20 @@ async def serve_http2(coordinator, work, address):
     async def be_a_member():
         async with advertised(coordinator, "http2", tls.capabilities(port)):
             await stopping.wait()
+        # Since 0.19, hypercorn closes its connections when this returns, whatever its graceful_timeout.
+        await open_requests.join()
 
-    stopping, tls = catch_sigterm(), ServerTLS(coordinator)
+    async def counted_application(scope, receive, send):
+        if scope["type"] != "http":
+            return await application(scope, receive, send)
+        open_requests.put_nowait(None)
+        try:
+            return await application(scope, receive, send)
+        finally:
+            open_requests.get_nowait()
+            open_requests.task_done()
+
+    stopping, tls, open_requests = catch_sigterm(), ServerTLS(coordinator), asyncio.Queue()
     context = tls.create_context(["h2", "http/1.1"])
 
     class Config(hypercorn.Config):
@@ -144,7 +156,7 @@ async def serve_http2(coordinator, work, address):
         bind=f"fd://{listener.detach()}", graceful_timeout=GRACE, keep_alive_timeout=75, loglevel="WARNING"
     )
     application = Starlette(routes=[Route("/", stream, methods=["POST"])])
-    await hypercorn.asyncio.serve(application, config, shutdown_trigger=be_a_member)
+    await hypercorn.asyncio.serve(counted_application, config, shutdown_trigger=be_a_member)
 
 
 async def serve_grpc(coordinator, work, address):
