@@ -15,7 +15,7 @@ from gossipgroups.protocol.quorum.exits import Exits
 from gossipgroups.protocol.quorum.inquiries import Inquiries
 from gossipgroups.protocol.quorum.lease import Lease
 from gossipgroups.protocol.quorum.silent_seeds import SilentSeeds
-from gossipgroups.protocol.quorum.standing import QuorumReport, Standing, Tally
+from gossipgroups.protocol.quorum.standing import Absence, QuorumReport, Standing, Tally
 from gossipgroups.protocol.quorum.workers import Workers
 from gossipgroups.protocol.registers import MembershipRegister, NodeRegister, Register
 from gossipgroups.protocol.state import State
@@ -63,6 +63,8 @@ class Witness:
         self._add_live(state.live.ids)
         self._have_nodes_changed = True
         """Whether a node, or the set of workers, has changed since the last step."""
+        self._absent_in_tie: tuple[Absence, ...] | None = None
+        """The other side, if the last step has found a settled tie."""
         self._address = state.own.address
         self._deadline = -inf
         self._stepped_at = -inf
@@ -177,8 +179,13 @@ class Witness:
         electorate, seeds = self._electorate, self._silent_seeds
         has_lease, holders = self._lease.is_valid(now), electorate.holders(now)
         # In a tie, each side may hand over its own shards, once it knows which workers are on the other.
-        silent_workers = sorted(self._peers.silent() & self._workers.ids)
-        is_settled_tie = tally.is_tie and all(map(self._dies_late, silent_workers))
+        silent = self._peers.silent()
+        silent_workers = sorted(silent & self._workers.ids)
+        # The other side cannot see an exit on this one, so the tie outlasts it for as long as the lease does.
+        has_same_sides = tally.absent == self._absent_in_tie and not silent
+        is_tie = tally.is_tie or (has_same_sides and not tally.has_most_hosts)
+        is_settled_tie = is_tie and all(map(self._dies_late, silent_workers))
+        self._absent_in_tie = tally.absent if is_settled_tie and has_lease and tally.absent else None
         claims = electorate.claims_in_force(now)
         if is_settled_tie:
             claims.update(dict.fromkeys(silent_workers))  # they count as absent, with unknown claims

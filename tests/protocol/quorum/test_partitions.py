@@ -281,3 +281,20 @@ def test_hosts_that_are_cut_off_with_a_patient_worker_keep_their_votes():
         return fleet.figures().twice
 
     assert play(scene, [*named("w", 2), *named("other", 3)]) == 0
+
+
+@long
+def test_side_of_a_tie_takes_over_from_a_process_that_exits_until_its_lease_ends():
+    """A replacement could not start shards that it finds idle, because they might be the other side's."""
+
+    async def scene(fleet):
+        fleet.network.partition(["w0", "w1"])
+        await trio.sleep(30)
+        assert "w1" in fleet.running().values()
+        fleet.kill("w1")
+        await trio.sleep(3)
+        assert len(fleet.running()) == len(UNITS)
+        await trio.sleep(LEASE_PERIODS)
+        return fleet.figures().twice, set(fleet.running().values())
+
+    assert play(scene, named("w", 4)) == (0, {"w2", "w3"})
