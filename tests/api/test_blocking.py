@@ -24,15 +24,14 @@ import pytest
 
 import gossipgroups as gg
 from gossipgroups import BlockingCoordinator, get_coordinator
-from gossipgroups.discovery.local_directory import MAX_ENTRIES
+from gossipgroups.discovery import local_directory
 from gossipgroups.process import thread
 from gossipgroups.protocol.groups.rules import Create
 from gossipgroups.protocol.node import Node
 from gossipgroups.runtime.calls import Operation, Query
 from tests.support.waiting import LIMIT, address_of, wait_until
 
-COORDINATOR_COUNT = MAX_ENTRIES + 16
-"""More coordinators than local discovery returns to a starting node."""
+COORDINATOR_COUNT = 24
 
 
 @contextmanager
@@ -697,7 +696,9 @@ def test_restart_rereads_the_key_file(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-def test_concurrently_started_coordinators_discover_each_other() -> None:
+def test_concurrently_started_coordinators_discover_each_other(monkeypatch) -> None:
+    # Each start sees only some of the others. With the real limit, that takes too many for one thread.
+    monkeypatch.setattr(local_directory, "MAX_ENTRIES", COORDINATOR_COUNT // 3)
     with ExitStack() as stack, ThreadPoolExecutor(COORDINATOR_COUNT) as threads:
         url = f"gossip:///many?join_timeout={LIMIT}"  # all starts share one thread, on a busy machine
         coordinators = [get_coordinator(url, f"host-{number}") for number in range(COORDINATOR_COUNT)]
