@@ -10,7 +10,7 @@ not show what runs on this side.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 from gossipgroups.jobs.rules.job import Job
 from gossipgroups.jobs.rules.record import ALL_SHARDS, Claim, Participant, Shards, decode_claim, union
@@ -26,35 +26,36 @@ class Takeovers:
         self._arguments = job.arguments
         self._seen: dict[NodeId, Shards] = {}
         """For each absent worker, the shards that have run on this side since its loss."""
-        self._stale_versions: dict[NodeId, int | None] | None = None
-        """While any worker is absent, the peers, each with the version of its claim if it has come since."""
+        self._absent: Collection[NodeId] = ()
+        """The absent workers at the last step."""
+        self._stale_versions: dict[NodeId, int] = {}
+        """The version of each claim that a peer has brought back while other workers are still absent."""
 
     def allowed(self, standing: Standing, own: Claim, peers: Sequence[Participant]) -> Shards:
         """Return the shards that the node may start, if no live node claims them."""
-        self._note_arrivals(standing, peers)
+        self._note_returns(standing, peers)
         if not (standing.may_keep and standing.holders):
             self._seen = {}  # without a lease, this side's shards may have moved to the other
             return ALL_SHARDS if standing.may_start else 0
-        claims = [own, *(other.claim for other in peers if self._is_current(other))]
+        claims = [own, *(other.claim for other in peers if not (other.is_suspect or self._is_stale(other)))]
         running = union(claim.running | claim.stopping for claim in claims) if standing.may_start else 0
         self._seen = {node_id: self._seen.get(node_id, 0) | running for node_id in standing.holders}
         held = union(self._claimed(records) & ~self._seen[one] for one, records in standing.holders.items())
         return ~held if standing.may_start else 0
 
-    def _note_arrivals(self, standing: Standing, peers: Sequence[Participant]) -> None:
-        before = self._stale_versions
-        if not standing.holders:
-            self._stale_versions = None
-        elif before is None:
-            self._stale_versions = dict.fromkeys(peer.node_id for peer in peers)
-        else:
+    def _note_returns(self, standing: Standing, peers: Sequence[Participant]) -> None:
+        if standing.holders:
             self._stale_versions = {
-                peer.node_id: before.get(peer.node_id, peer.claim.version) for peer in peers
+                peer.node_id: peer.claim.version
+                for peer in peers
+                if peer.node_id in self._absent or self._is_stale(peer)
             }
+        else:
+            self._stale_versions = {}
+        self._absent = standing.holders.keys()
 
-    def _is_current(self, peer: Participant) -> bool:
-        stale_version = (self._stale_versions or {}).get(peer.node_id)
-        return not peer.is_suspect and peer.claim.version != stale_version
+    def _is_stale(self, peer: Participant) -> bool:
+        return peer.claim.version == self._stale_versions.get(peer.node_id)
 
     def _claimed(self, records: ClaimRecords | None) -> Shards:
         if records is None:

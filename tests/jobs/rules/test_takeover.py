@@ -52,8 +52,17 @@ def test_old_claim_of_a_returning_peer_frees_no_shard_of_an_absent_one():
     takeovers, own, standing = Takeovers(job), Claim(job.arguments), Standing(holders={b"absent": None})
     staying = Participant(b"staying", 0.0, own._replace(running=0b001, version=1))
     returning = Participant(b"returning", 0.0, own._replace(running=0b010, version=1))
-    assert takeovers.allowed(standing, own, [staying]) == 0b001
+    both_absent = Standing(holders={b"absent": None, b"returning": None})
+    assert takeovers.allowed(both_absent, own, [staying]) == 0b001
     for _ in range(2):
         assert takeovers.allowed(standing, own, [staying, returning]) == 0b001
     updated = returning._replace(claim=own._replace(running=0b100, version=2))
     assert takeovers.allowed(standing, own, [staying, updated]) == 0b101
+
+
+def test_claim_that_a_new_node_downloads_late_shows_what_runs_on_its_side():
+    job = Job("g", b"", 3)
+    takeovers, own, standing = Takeovers(job), Claim(job.arguments), Standing(holders={b"absent": None})
+    assert takeovers.allowed(standing, own, []) == 0
+    peer = Participant(b"peer", 0.0, own._replace(running=0b010, version=1))
+    assert takeovers.allowed(standing, own, [peer]) == 0b010
