@@ -113,10 +113,12 @@ class Exits:
         for watch in self._watches.values():
             watch.target = None
         for listener, nodes in _first_processes(live).items():
-            watch = self._watches[listener] = before.get(listener) or _Watch(
-                is_late=len(before) >= MAX_WATCHES
-            )
-            watch.node_ids = [*filter(missed.__contains__, watch.node_ids), *(one.node_id for one in nodes)]
+            watch = before.get(listener) or _Watch(is_late=len(before) >= MAX_WATCHES)
+            node_ids = [*filter(missed.__contains__, watch.node_ids), *(one.node_id for one in nodes)]
+            if not set(node_ids).issubset(watch.node_ids):
+                # A restarted process can have the same listener, so an older connection says nothing of it.
+                watch = _Watch(is_late=watch.is_late)
+            self._watches[listener], watch.node_ids = watch, node_ids
             watch.target = nodes[0]
 
     def connect(self, now: float) -> None:

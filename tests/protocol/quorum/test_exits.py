@@ -62,6 +62,18 @@ def test_closure_after_the_death_still_counts():
     assert PEER.node_id in exits
 
 
+def test_late_closure_of_a_predecessor_is_no_exit_of_the_restarted_process():
+    exits = watching(TcpEvent.OPENED)
+    [old] = exits.wanted
+    restarted = NodeRegister(NodeId(b"second\x1f\x0a"), 0, Status.ALIVE, PEER.address, "peer")
+    step(exits, [restarted], [PEER.node_id], 5.0)
+    exits.changed(old, TcpEvent.ENDED, 5.1)
+    assert restarted.node_id not in exits
+    for change in TcpEvent.OPENED, TcpEvent.ENDED:
+        exits.changed(exits.wanted[0], change, 6.0)
+    assert restarted.node_id in exits
+
+
 def test_unverified_address_is_pinged_and_not_connected_to():
     verified, pings = [], []
     exits = Exits(verified.__contains__, lambda node_id, now: pings.append(now))
