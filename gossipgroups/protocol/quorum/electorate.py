@@ -114,7 +114,7 @@ class Electorate:
         silent_since = [changed_at.get(node_id, now) for node_id in silent & self._workers.ids]
         for worker in filter(self._is_worker, self.absent.values()):
             patience = nodes[worker.node_id].silent_timeout if worker.node_id in nodes else 0.0
-            silent_since.append(worker.lost_at - patience)
+            silent_since.append(worker.lost_at - max(patience, self._lease_time))  # detection takes time
         fault_began = min(silent_since, default=now)
         return [node for node in self.absent.values() if fault_began < node.lost_at + self._vote_time]
 
