@@ -61,6 +61,8 @@ class Electorate:
         self._max_doubt = MAX_DOUBT_PERIODS * config.probe_period
         self._doubt_ends_at = inf
         """When the present lack of a majority has lasted for `MAX_DOUBT_PERIODS`."""
+        self._confirmed_at = -inf
+        """The latest time at which a majority is known to have been in reach."""
 
     def describe(self, node_id: NodeId, lost_at: float, expires_at: float) -> AbsentNode:
         """Return what must be remembered of a node in the replica, if it is absent."""
@@ -134,7 +136,7 @@ class Electorate:
         """Start or reset the time for which the absent nodes have been outvoted.
 
         The lease matters, because a node that is cut off from a large cluster suspects its peers only slowly.
-        A brief suspicion resets nothing: if the peer had met an absent node meanwhile, it would report it
+        A brief suspicion resets nothing: a peer that knows of the loss, and meets the absent node, reports it
         alive. A lasting one does, because a suspect with a long `Config.silent_timeout` could renew that
         node's lease until its claims have ended.
         """
@@ -151,6 +153,18 @@ class Electorate:
             self._knows_claims_from = inf
             for node in self.absent.values():
                 node.outvoted_at, node.claims = inf, None
+
+    def on_missed_ack(self, renewed_at: float, now: float) -> None:
+        """Restart the hold times that have begun since the lease was last renewed.
+
+        If this node is cut off, the others know of no loss, and still renew the absent nodes' leases.
+        """
+        had_majority = self._doubt_ends_at == inf
+        if had_majority:
+            self._confirmed_at = max(self._confirmed_at, renewed_at)
+        for node in self.absent.values():
+            if self._confirmed_at < node.outvoted_at < now:
+                node.outvoted_at = now
 
     def _outvotes_all(self) -> bool:
         """Return whether no absent node can be running a job that this node may call later.

@@ -51,7 +51,6 @@ class Lease:
         self._period = probe_period
         self._ping = ping
         self._begun_at = -inf
-        """When the pings of the last renewal were sent."""
         self._ping_at = -inf
         """The earliest time of the next pings."""
         self._asked_at = inf
@@ -63,6 +62,11 @@ class Lease:
         self._streak: deque[float] = deque(maxlen=STREAK)
         self._trusts_streak = False
         self._needs_acks = False
+
+    @property
+    def renewed_at(self) -> float:
+        """When the pings of the last renewal were sent."""
+        return self._begun_at
 
     def is_valid(self, now: float) -> bool:
         """Return whether the node may keep its runs."""

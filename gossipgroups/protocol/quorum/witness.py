@@ -63,6 +63,8 @@ class Witness:
         self._add_live(state.live.ids)
         self._have_nodes_changed = True
         """Whether a node, or the set of workers, has changed since the last step."""
+        self._has_missed_ack = False
+        """Whether a probe has failed since the last step, while a node was absent."""
         self._absent_in_tie: tuple[Absence, ...] | None = None
         """The other side, if the last step has found a settled tie."""
         self._address = state.own.address
@@ -123,6 +125,8 @@ class Witness:
         self._lease.on_probe(probe.target, sent_at, is_regular=is_regular, is_acked=is_acked)
         if is_acked and (self.exits.refute(probe.target, probe.begun) or was_due or not is_regular):
             self._deadline = -inf
+        if not is_acked and self._electorate.absent and probe.target in self._state.live:
+            self._deadline, self._has_missed_ack = -inf, True
 
     def on_busy(self, node_id: NodeId, now: float) -> None:
         """Handle a report that a suspect's kernel answers."""
@@ -165,6 +169,9 @@ class Witness:
     def step(self, now: float) -> None:
         """Update `standing` and `report`, and send the pings and questions that are due."""
         electorate = self._electorate
+        if self._has_missed_ack and self._workers.groups:
+            electorate.on_missed_ack(self._lease.renewed_at, now)
+        self._has_missed_ack = False
         self._follow_live_set(now)
         tally = self._count(now)
         while electorate.retire(tally, now):
