@@ -3,6 +3,7 @@
 A new process has never met the nodes that were lost before its start, and would take their jobs at once. It
 therefore asks the workers and seeds that it meets first, and adopts their lists. The question also makes a
 seed keep such a list, so that the list outlives the last worker on the seed's side of a partition.
+A node begins again whenever it learns of the death of one that it has never met, as after a partition.
 
 A node without a majority keeps asking, because it may miss nodes that have long been replaced. If a worker
 with a majority and the same live nodes does not miss them, they count as exited: that worker runs the jobs
@@ -89,6 +90,11 @@ class Inquiries:
     def is_new(self, now: float) -> bool:
         """Return whether the node still adopts its peers' lists."""
         return now < self._new_until
+
+    def begin_again(self) -> None:
+        """Ask and adopt as a new node does."""
+        self._is_answered, self._new_until = False, inf
+        self._asked.clear()
 
     def step(self, has_majority: bool, now: float) -> None:
         """Send the questions that are due."""

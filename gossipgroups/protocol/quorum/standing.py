@@ -20,8 +20,6 @@ class Standing(NamedTuple):
     """Whether it has a lease. Without one, it must cancel its runs."""
     may_start: bool = True
     """Whether it may start the shards that none of the `holders` can be running."""
-    is_informed: bool = True
-    """Whether it knows enough of the cluster to make its first claims."""
     may_be_cut_off: bool = False
     """Whether it has never met another host although a seed is silent. Its runs then lose any conflict."""
     holders: Mapping[NodeId, ClaimRecords | None] = MappingProxyType({})

@@ -114,9 +114,14 @@ class Witness:
         if isinstance(register, NodeRegister):
             if register.node_id in self._peers.hosts.node_ids:  # it may have moved
                 self._peers.hosts.put(register.node_id, register.address)
+            elif register.status is Status.DEAD and not self._knows_fate_of(register.node_id):
+                self._inquiries.begin_again()
             self._deadline, self._have_nodes_changed = -inf, True
         elif isinstance(register, MembershipRegister) and self._workers.on_record(register):
             self._deadline, self._have_nodes_changed = -inf, True
+
+    def _knows_fate_of(self, node_id: NodeId) -> bool:
+        return node_id in self._electorate.absent or node_id in self.exits
 
     def on_probe_end(self, probe: Probe, is_acked: bool) -> None:
         """Handle the ack or the timeout of a probe."""
@@ -196,10 +201,10 @@ class Witness:
         claims = electorate.claims_in_force(now)
         if is_settled_tie:
             claims.update(dict.fromkeys(silent_workers))  # they count as absent, with unknown claims
+        is_informed = self._inquiries.is_informed and not seeds.is_waiting
         standing = Standing(
             may_keep=has_lease,
-            may_start=has_lease and (tally.has_majority or is_settled_tie),
-            is_informed=self._inquiries.is_informed and not seeds.is_waiting,
+            may_start=has_lease and is_informed and (tally.has_majority or is_settled_tie),
             may_be_cut_off=bool(seeds.unreached),
             holders=claims,
         )
