@@ -1,10 +1,10 @@
-"""Schedules in which the network search has found a fault that is not fixed yet."""
+"""Schedules from the network search, in which a partition changes while processes restart or call."""
 
 import pytest
 
 from sims.jobs import Call, Cancel, Cut, End, Machine, NetworkCase, Split, Stall, Start, Wait, Work, check
 
-pytestmark = [pytest.mark.long, pytest.mark.stored_output, pytest.mark.usefixtures("untraced")]
+pytestmark = [pytest.mark.long, pytest.mark.usefixtures("untraced")]
 
 FINDINGS = {
     "a partition turns into another, and the host that is now cut off restarts": NetworkCase(
@@ -138,9 +138,6 @@ FINDINGS = {
 }
 
 
-@pytest.mark.xfail(
-    reason="a shard runs twice or stays idle; the cause is not known yet", raises=AssertionError
-)
 @pytest.mark.parametrize("name", FINDINGS)
 def test_jobs_run_once_and_keep_running(name):
     check(FINDINGS[name])
