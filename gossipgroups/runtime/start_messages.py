@@ -12,9 +12,11 @@ from gossipgroups.errors import DOWNLOAD_ADVICE, SeedsUnreachable
 from gossipgroups.process.logs import logger
 from gossipgroups.protocol.backoff import backoff
 from gossipgroups.protocol.ids import Address
+from gossipgroups.protocol.joining.status import StartStatus
 from gossipgroups.protocol.node import Node
 from gossipgroups.runtime.handle import NodeHandle, Settings
 from gossipgroups.runtime.seed_refresh import pending_seeds
+from gossipgroups.runtime.start_rules import Cause, Fail
 from gossipgroups.settings.url import cluster_hint
 from gossipgroups.transport.udp.advertise import is_loopback
 
@@ -32,26 +34,27 @@ async def warn_while_waiting(
         if found.is_set():
             return
         node = get_node()
+        status = StartStatus() if node is None else node.start_status
         logger.warning(
-            _reminder(handle.settings, seeds, node),
+            _reminder(handle.settings, seeds, status),
             coordinator=handle.settings.name,
             seeds=", ".join(seeds.describe()),
             seconds=round(trio.current_time() - began),
             bound=handle.settings.bind.removesuffix(":0"),
-            key=None if node is None else node.missing_key or None,
+            key=status.missing_key or None,
             more=cluster_hint(seeds.describe(), handle.settings.cluster),
         )
         await trio.sleep(backoff(reminders, initial=FIRST_REMINDER, maximum=MAX_REMINDER))
 
 
-def _reminder(settings: Settings, seeds: Seeds, node: Node | None) -> str:
+def _reminder(settings: Settings, seeds: Seeds, status: StartStatus) -> str:
     """Return the log message for the most specific known cause of a wait."""
-    if node is not None and node.missing_key:
+    if status.missing_key:
         return (
             "coordinator %(coordinator)r is still waiting after %(seconds)d s, because a seed (%(seeds)s) "
             "answers with key %(key)s, which it lacks; give it the cluster's current keys"
         )
-    if node is not None and node.has_seed_cookie:
+    if status.has_seed_cookie:
         return (
             "coordinator %(coordinator)r is still waiting for the cluster's state after %(seconds)d s, "
             "although a seed (%(seeds)s) has replied; " + DOWNLOAD_ADVICE
@@ -85,9 +88,63 @@ def warn_of_pending(settings: Settings, seeds: Seeds) -> None:
         )
 
 
-def warn_of_lost_reply(settings: Settings, node: Node) -> None:
+def warn_of_opening(
+    settings: Settings, seeds: Seeds, node: Node, bound: Address, *, needs_seed: bool
+) -> None:
+    """Warn of whatever a coordinator lacks when it opens."""
+    status = node.start_status
+    if not status.has_ack:
+        warn_of_pending(settings, seeds)
+    if needs_seed and not status.has_ack:
+        _warn_of_lost_reply(settings, status)
+        logger.warning(
+            "coordinator %(coordinator)r is starting alone: no reply from seeds %(seeds)s; retrying",
+            coordinator=settings.name,
+            seeds=", ".join(seeds.describe()),
+        )
+    _warn_of_loopback(settings, seeds, node, bound)
+    if status.is_downloading:
+        logger.warning(
+            "coordinator %(coordinator)r is starting with incomplete membership: state transfer did not "
+            "finish within %(seconds)g s, and continues in the background",
+            coordinator=settings.name,
+            seconds=settings.join_timeout,
+        )
+
+
+def report_failure(
+    settings: Settings, seeds: Seeds, node: Node, bound: Address, failure: Fail
+) -> SeedsUnreachable:
+    """Log the warnings that accompany a failed start, and return its error."""
+    status = node.start_status
+    match failure.cause:
+        case Cause.NO_ANSWER:
+            warn_of_pending(settings, seeds)
+            _warn_of_lost_reply(settings, status)
+            return unreachable_error(settings, seeds, bound, node.seeds, has_replied=status.has_seed_cookie)
+        case Cause.MISSING_KEY:
+            return SeedsUnreachable(seeds.describe(), settings.join_timeout, key=status.missing_key)
+        case Cause.LARGE_DATAGRAMS_LOST:
+            hint = (
+                "the seed's small datagrams arrive, but its large datagrams are lost. Allow IP fragments, or "
+                "raise the path MTU to 1,280 bytes; `gossipgroups check` measures it"
+            )
+        case Cause.SLOW_DOWNLOAD:
+            rate = failure.bytes_per_second / 1000
+            # Repairs vary their order, so records also trickle in on a path that loses large datagrams.
+            hint = (
+                f"more is arriving at {rate:,.0f} kB/s, so the link or the seed is too slow; raise "
+                "join_timeout. If both should be much faster, check that the seed's large datagrams are not "
+                "lost"
+            )
+        case Cause.STALLED_DOWNLOAD:
+            hint = "" if status.has_ack else DOWNLOAD_ADVICE
+    return SeedsUnreachable(seeds.describe(), settings.join_timeout, received=status.records, hint=hint)
+
+
+def _warn_of_lost_reply(settings: Settings, status: StartStatus) -> None:
     """Warn if a seed has sent a cookie, for a start that got no ack."""
-    if node.has_seed_cookie:
+    if status.has_seed_cookie:
         logger.warning(
             "coordinator %(coordinator)r reached a seed, but got no answer to its request for the state; "
             + DOWNLOAD_ADVICE,
@@ -95,7 +152,7 @@ def warn_of_lost_reply(settings: Settings, node: Node) -> None:
         )
 
 
-def warn_of_loopback(settings: Settings, seeds: Seeds, node: Node, bound: Address) -> None:
+def _warn_of_loopback(settings: Settings, seeds: Seeds, node: Node, bound: Address) -> None:
     """Warn if the node looks for peers on other machines, which its socket cannot reach."""
     if not settings.seeds or not is_loopback(bound.host):
         return

@@ -6,6 +6,7 @@ A server's worker would otherwise live on without a coordinator, or take its who
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from typing import NamedTuple
 
 import trio
 
@@ -17,6 +18,14 @@ FindObstacle = Callable[[], Awaitable[GossipError | None]]
 """Returns the reason why the coordinator may not open now, if there is one."""
 REPORT_SECONDS = 60.0
 """The least interval between the log lines of one pause. A reload ends the old workers one after another."""
+
+
+class Obstacle(NamedTuple):
+    """A check that a start must pass before its coordinator opens."""
+
+    find: FindObstacle
+    hides_members: bool = False
+    """Whether members may have run unseen behind it, so that the start must meet them after a pause."""
 
 
 async def raise_or_pause(settings: Settings, find_obstacle: FindObstacle) -> bool:

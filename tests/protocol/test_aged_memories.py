@@ -102,9 +102,9 @@ def test_missing_key():
     new = cluster.start(seeds=[])
     cluster.simulation.seek(new, [cluster.new_address()])
     new.node._contacts.on_missing_key(cluster.seed.node.node_id, "9c41", cluster.time_of(new))
-    assert new.node.missing_key
+    assert new.node.start_status.missing_key
     memory = contacts.MISSING_KEY_ROUNDS * contacts.MAX_JOIN_BACKOFF * new.node.config.join_retry
-    cluster.wait(lambda: not new.node.missing_key, "the expiry", within=memory + 2)
+    cluster.wait(lambda: not new.node.start_status.missing_key, "the expiry", within=memory + 2)
     cluster.simulation.seek(new, [cluster.seed.address])
     cluster.wait(lambda: new.node.joined, "the start")
     cluster.perform(new, Join(GROUP, new.host, NOTHING))

@@ -101,4 +101,4 @@ def test_node_gets_the_state_although_the_digests_never_match(is_released, loss,
             break
     assert node.has_state
     assert not seed.node.stats.refused
-    assert not node.loses_large_datagrams
+    assert not node.start_status.loses_large_datagrams

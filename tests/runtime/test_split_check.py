@@ -13,7 +13,7 @@ from contextlib import ExitStack, contextmanager
 import pytest
 
 from gossipgroups import PLAIN, InvalidValue, Key, KeyFile, KeyRing, SeedsUnreachable, get_coordinator
-from gossipgroups.runtime import joining, key_file_watch, split_check
+from gossipgroups.runtime import key_file_watch, split_check, start_rules
 from tests.support.local_socket import wait_for_local_socket
 from tests.support.platforms import private_runtime_directory
 from tests.support.waiting import LIMIT, free_port, wait_until
@@ -197,7 +197,9 @@ def paused(url, caplog, name="new"):
 
 
 def test_workers_that_start_in_the_background_wait_for_the_old_one_to_stop(url, caplog, monkeypatch):
-    monkeypatch.setattr(joining, "DOWNLOAD_GRACE", 0.0)  # the first must not hold up the join of the second
+    monkeypatch.setattr(
+        start_rules, "DOWNLOAD_GRACE", 0.0
+    )  # the first must not hold up the join of the second
     with ExitStack() as old:
         old.enter_context(running(url("plain")))
         new = url("automatic")
