@@ -345,9 +345,9 @@ def jobs(
 @ask_option
 @shared_flags(observes=True)
 def forget(*, names: tuple[str, ...], selector: str | None, **flags: Any) -> None:
-    """Tell the cluster that absent nodes are down, so that their jobs move.
+    """Tell the cluster that absent nodes or silent seeds are down, so that their jobs move.
 
-    NAME is a node's name, id or address, or the address of a host. 'gossipgroups jobs' lists the absent ones.
+    NAME is a node's name, id or address, or a host. 'gossipgroups jobs' lists those that jobs wait for.
     First make sure that they are down: if they are only cut off, their jobs may run twice.
 
     The exit status is 1 if a NAME is alive or unknown, in which case nothing is forgotten, or if some node

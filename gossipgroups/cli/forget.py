@@ -2,6 +2,8 @@
 
 Nodes do not gossip this, so the command tells each of them. It first asks all of them whom they miss, because
 a new process knows the absent nodes only from its peers, and has no registers for them.
+
+It also ends the wait of new processes for silent listed hosts (`protocol/quorum/founding.py`).
 """
 
 from __future__ import annotations
@@ -9,6 +11,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from ipaddress import ip_address
 
 import trio
@@ -18,7 +21,8 @@ from gossipgroups.cli.query.local import LocalNode
 from gossipgroups.cli.query.remote import observe
 from gossipgroups.cli.query.sources import choose_source
 from gossipgroups.cli.query.votes import QUERY_TIMEOUT, peers_of, run_survey, through
-from gossipgroups.errors import GossipError, name_list
+from gossipgroups.discovery.names import addresses_of, system_lookup
+from gossipgroups.errors import GossipError, SeedsUnreachable, name_list
 from gossipgroups.formatting.text import counted, printable
 from gossipgroups.formatting.waits import describe_nodes
 from gossipgroups.protocol.ids import Peer
@@ -26,6 +30,7 @@ from gossipgroups.protocol.quorum.absent import AbsentNode
 from gossipgroups.protocol.registers import NodeRegister
 from gossipgroups.protocol.status import Status
 from gossipgroups.settings.parsing import quoted
+from gossipgroups.settings.url import DEFAULT_PORT, format_endpoint, parse_endpoint, parse_seeds
 
 type Named = AbsentNode | NodeRegister
 
@@ -45,10 +50,17 @@ async def forget(names: Sequence[str], connection: Connection, selector: str | N
         for entry in answer.absentees
     }
     silent = [registers[node_id] for node_id in lists.unfinished]
-    chosen = choose_nodes(names, absent.values(), live, silent)
+    seeds = {host for awaited in lists.awaited.values() if awaited for host in awaited.silent}
+    hosts_by_name = {name: await _choose_hosts(name, seeds) for name in names}
+    hosts = sorted(set[str]().union(*hosts_by_name.values()))
+    node_names = [name for name in names if not hosts_by_name[name]]
+    node_names += [node.node_id.hex() for node in absent.values() if node.address.host in hosts]
+    chosen = choose_nodes(node_names, absent.values(), live, silent, seeds)
     await _refuse_running(connection, chosen)
+    await _refuse_running_hosts(connection, hosts)
 
-    told = await run_survey(connection, peers, connection.join_timeout, [node.node_id for node in chosen])
+    exited = [node.node_id for node in chosen]
+    told = await run_survey(connection, peers, connection.join_timeout, exited, hosts)
     if untold := [registers[node_id] for node_id in told.unfinished]:
         raise GossipError(
             f"told {len(peers) - len(untold)} of {counted(len(peers), 'node')}, but not {_describe(untold)}, "
@@ -57,6 +69,8 @@ async def forget(names: Sequence[str], connection: Connection, selector: str | N
         )
     for node in chosen:
         print(printable(f"forgot {node.name} ({node.address}, node {node.node_id.hex()})"))
+    for host in hosts:
+        print(printable(f"forgot the seed {host}; if it no longer exists, remove it from the seeds too"))
     print(f"told {counted(len(peers), 'node')}")
     still_absent = [
         AbsentNode.decode(entry, 0.0)
@@ -64,9 +78,10 @@ async def forget(names: Sequence[str], connection: Connection, selector: str | N
         if one.is_waiting
         for entry in one.absentees
     ]
-    if still_absent:
+    still_silent = {host for awaited in told.awaited.values() if awaited for host in awaited.silent}
+    if rest := _describe(still_absent) or printable(", ".join(sorted(still_silent))):
         sys.stdout.flush()
-        print(f"jobs may still wait for {_describe(still_absent)}; see 'gossipgroups jobs'", file=sys.stderr)
+        print(f"jobs may still wait for {rest}; see 'gossipgroups jobs'", file=sys.stderr)
     return 0
 
 
@@ -75,16 +90,29 @@ def _choose_connection(connection: Connection, selector: str | None) -> Connecti
     return through(source, connection) if isinstance(source, LocalNode) else source.connection
 
 
+async def _choose_hosts(name: str, seeds: set[str]) -> set[str]:
+    """Return the silent listed hosts that a name, or an address with or without a port, stands for."""
+    with suppress(GossipError):  # the names of nodes need not be those of hosts
+        host, port = parse_endpoint(name, default_port=DEFAULT_PORT)
+        if as_listed := seeds.intersection((name, format_endpoint(host, port))):
+            return as_listed
+        if seeds:
+            return seeds.intersection(found.host for found in await addresses_of(host, port, system_lookup))
+    return set()
+
+
 def choose_nodes(
     names: Iterable[str],
     listed: Collection[AbsentNode],
     live: Collection[NodeRegister],
     silent: Collection[NodeRegister] = (),
+    seeds: Collection[str] = (),
 ) -> list[AbsentNode]:
     """Return the absent nodes that `names` select. Raises `GossipError` unless each name selects some.
 
     `listed` may include suspects, and `silent` are the nodes whose lists are unknown. A live node does not
-    protect an absent one with the same name or host, because it may be its replacement.
+    protect an absent one with the same name or host, because it may be its replacement. `seeds` are the
+    silent listed hosts, which a refusal mentions.
     """
     live_ids = {node.node_id for node in live}
     absent = [node for node in listed if node.node_id not in live_ids]
@@ -102,6 +130,8 @@ def choose_nodes(
             raise _refusal(f"{quoted(name)} is alive: {_describe(namesakes)}. Stop it instead")
         if not found:
             known = f"the absent nodes are {_describe(absent)}" if absent else "no node is absent"
+            if seeds:
+                known += f", and the silent seeds are {printable(', '.join(sorted(seeds)))}"
             unasked = (
                 f", but {name_list(tuple(sorted(n.name for n in silent)))} did not answer" if silent else ""
             )
@@ -128,6 +158,18 @@ async def _refuse_running(connection: Connection, nodes: Collection[AbsentNode])
         raise _refusal(
             f"{_describe(running)} is cut off from the others, but still answers this machine, and may be "
             "running its jobs. Stop it, or repair the network"
+        )
+
+
+async def _refuse_running_hosts(connection: Connection, hosts: Sequence[str]) -> None:
+    """Raise `GossipError` if a node of the cluster answers on one of these listed hosts."""
+    if not hosts:
+        return
+    with suppress(SeedsUnreachable):
+        seen = await observe(replace(connection, seeds=parse_seeds(hosts), join_timeout=QUERY_TIMEOUT))
+        raise _refusal(
+            f"a node at {seen.node.address} is cut off from the others, but still answers this machine, and "
+            "may be running the jobs. Stop it, or repair the network"
         )
 
 

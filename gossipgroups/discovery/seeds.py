@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import importlib.util
 import itertools
+import socket
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Protocol
@@ -109,6 +110,8 @@ class _Lookup:
     """The seeds to which a function or an SRV name expands."""
     is_running: bool = False
     has_finished: bool = False
+    is_answered: bool = False
+    """Whether a lookup has ever had a result, if only that the name does not exist."""
     failure: type[Exception] | None = None
     """The kind of error last logged. Messages are not compared, because they may differ on every call."""
 
@@ -165,6 +168,13 @@ class NamedSeeds:
         """The seeds whose first lookup has no result yet. Until a seed is known, each poll is a first."""
         return tuple(seed for seed, lookup in self._lookups.items() if not lookup.has_finished)
 
+    @property
+    def unresolved(self) -> tuple[str, ...]:
+        """The seeds that may stand for hosts of which this process knows nothing, as in an outage of DNS."""
+        if self._find is not None and not self._root.is_answered:
+            return ("seed-function",)  # a single word, because `gossipgroups forget` accepts it
+        return tuple(seed for seed, lookup in self._lookups.items() if not lookup.is_answered)
+
     async def addresses(self, retry: float | None = None) -> tuple[Address, ...]:
         """Look up all seeds and return `known`. With `retry`, poll until there is a result.
 
@@ -201,7 +211,7 @@ class NamedSeeds:
                 await trio.sleep(backoff(retries, initial=retry, maximum=MAX_RETRY_GROWTH * retry))
 
     async def refresh(self, on_change: Callable[[], None] = lambda: None) -> None:
-        """Look up all seeds concurrently. Calls `on_change` whenever `known` or `pending` changes."""
+        """Look up all seeds concurrently. Calls `on_change` whenever a result changes."""
         await self._refresh(None, self._root, on_change)
         for service in [service for service in self._neighbours if service not in self._lookups]:
             await self._withdraw(service)
@@ -258,7 +268,7 @@ class NamedSeeds:
     async def _refresh(self, seed: str | None, lookup: _Lookup, on_change: Callable[[], None]) -> None:
         """Refresh a seed, or the root if `seed` is `None`, and then its targets."""
         if not lookup.is_running:
-            before = (lookup.addresses, lookup.targets)
+            before = (lookup.addresses, lookup.targets, lookup.is_answered)
             is_first = seed is not None and not lookup.has_finished
             lookup.is_running = True
             try:
@@ -266,7 +276,7 @@ class NamedSeeds:
             finally:
                 lookup.is_running = False
             lookup.has_finished = True
-            if is_first or before != (lookup.addresses, lookup.targets):
+            if is_first or before != (lookup.addresses, lookup.targets, lookup.is_answered):
                 on_change()
         async with trio.open_nursery() as nursery:
             for target in lookup.targets:
@@ -281,7 +291,7 @@ class NamedSeeds:
         try:
             with trio.move_on_after(seconds):
                 self._set_targets(self._root, parse_seeds(await self._find()))
-                self._root.failure = None
+                self._root.failure, self._root.is_answered = None, True
                 if trio.current_time() - started < LOOKUP_TIMEOUT:
                     self._function_timeouts = 0
                 return
@@ -304,10 +314,11 @@ class NamedSeeds:
                         self._set_targets(lookup, await self._resolve_service(seed))
                     else:
                         lookup.addresses = await self._resolve_host(seed)
-                    lookup.failure = None
+                    lookup.failure, lookup.is_answered = None, True
                     return
                 raise TimeoutError(f"no reply within {LOOKUP_TIMEOUT:g} s")
             except LOOKUP_ERRORS as error:
+                lookup.is_answered |= not _is_outage(error)
                 if lookup.is_new_failure(error):
                     logger.warning(
                         "seed %(seed)s does not resolve to any address: %(error)s; retrying",
@@ -340,10 +351,18 @@ class NamedSeeds:
         return await neighbours.addresses()
 
 
+def _is_outage(error: Exception) -> bool:
+    """Return whether a lookup has failed without an answer from a name server."""
+    is_temporary = isinstance(error, socket.gaierror) and error.errno == socket.EAI_AGAIN
+    return is_temporary or isinstance(error, TimeoutError | RuntimeError)
+
+
 def _new_lookup(seed: str) -> _Lookup:
     """Return the initial state of a seed. A numeric seed is resolved from the start."""
     host, port = parse_endpoint(seed, default_port=0)
-    return _Lookup((Address(host, port),), has_finished=True) if numeric_host(host) else _Lookup()
+    if numeric_host(host):
+        return _Lookup((Address(host, port),), has_finished=True, is_answered=True)
+    return _Lookup()
 
 
 def check_seeds(seeds: object) -> tuple[str, ...]:

@@ -25,6 +25,7 @@ async def look_up_service(service: str) -> list[tuple[str, int]]:
     # Use a new resolver each time, because the system's name servers may have changed.
     resolver = await run_in_thread(_new_resolver, key=_new_resolver)
     import dns.exception  # noqa: PLC0415 - optional, and loaded by now
+    import dns.resolver  # noqa: PLC0415
 
     try:
         if patcher() is None:
@@ -33,6 +34,8 @@ async def look_up_service(service: str) -> list[tuple[str, int]]:
             answer = await run_in_thread(
                 partial(call_in_application, partial(_resolve, service)), key=service
             )
+    except (dns.exception.Timeout, dns.resolver.NoNameservers) as error:
+        raise TimeoutError(f"no name server has answered for {service}: {error}") from error
     except dns.exception.DNSException as error:
         raise OSError(f"{service} has no SRV records: {error}") from error
     records = sorted(answer, key=lambda record: (record.priority, -record.weight))

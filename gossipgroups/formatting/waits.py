@@ -5,7 +5,7 @@ Names are quoted with their unprintable characters escaped. Local queries import
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from gossipgroups.errors import MAX_NAMES_SHOWN, name_list
 from gossipgroups.formatting.text import counted
@@ -30,9 +30,11 @@ def describe_nodes(nodes: Iterable[NodeOnHost]) -> str:
 def describe_cause(votes: Votes) -> str:
     """Return why jobs wait."""
     if votes.silent_seeds:
-        return (
-            f"it has met no other host, and the seeds {_abridge(list(votes.silent_seeds), 'seed')} are silent"
-        )
+        share = "some" if votes.has_most_seeds else "half or more"
+        hosts = _abridge(list(votes.silent_seeds), "host")
+        return f"it has met no running worker, and {share} of the listed hosts are silent: {hosts}"
+    if votes.lacks_seed:
+        return "it has met no running worker, and no seed is running, through which one could find it"
     reaches_absent_host = len({host for _, host in votes.absent}) > votes.voters - votes.reached
     if 2 * votes.reached <= votes.voters:
         count = f"it reaches only {votes.reached} of {votes.voters} voting hosts"
@@ -49,7 +51,9 @@ def describe_cause(votes: Votes) -> str:
 def describe_remedy(votes: Votes) -> str:
     """Return what ends the wait."""
     if votes.silent_seeds:
-        return "The wait ends when another host answers, or within 60 s of the node's start"
+        return _remedy_for_silent_seeds(votes)
+    if votes.lacks_seed:
+        return "Start a process on a listed host"
     if not votes.absent:
         return "The wait ends when they answer again; check the network and the load of this host"
     ends = "The wait ends when absent hosts return"
@@ -61,11 +65,31 @@ def describe_remedy(votes: Votes) -> str:
     elif votes.doubt_timeout is not None:
         ends += f", or {votes.doubt_timeout:g} s after the loss (doubt_timeout)"
     hosts = sorted({host for _, host in votes.absent})
-    arguments = " ".join(hosts) if len(hosts) <= MAX_NAMES_SHOWN else "HOST..."
     return (
         f"{ends}. Absent nodes may still be running the jobs; once you are sure that they are down, start "
-        f"new hosts until they make a majority, or run 'gossipgroups forget {arguments}'"
+        f"new hosts until they make a majority, or run {_forget_command(hosts)}"
     )
+
+
+def _remedy_for_silent_seeds(votes: Votes) -> str:
+    if votes.has_most_seeds:
+        return (
+            "The jobs start once those hosts can no longer be running them, which takes 22 s with the "
+            "default settings. Remove the hosts that no longer exist from the seeds"
+        )
+    ends = "The wait ends when most listed hosts answer"
+    if votes.doubt_timeout is not None:
+        ends += f", or after {votes.doubt_timeout:g} s (doubt_timeout)"
+    return (
+        f"{ends}. The silent ones may be running the jobs behind a partition, or a firewall that drops UDP "
+        f"or ICMP. Once you are sure that they run nothing, run {_forget_command(votes.silent_seeds)}, and "
+        "remove those that no longer exist from the seeds"
+    )
+
+
+def _forget_command(hosts: Sequence[str]) -> str:
+    arguments = " ".join(hosts) if len(hosts) <= MAX_NAMES_SHOWN else "HOST..."
+    return f"'gossipgroups forget {arguments}'"
 
 
 def choose_waiting(counts: Iterable[tuple[str, Votes]]) -> tuple[str, Votes] | None:

@@ -48,7 +48,11 @@ class Votes(NamedTuple):
     outvoted: tuple[NodeOnHost, ...] = ()
     """The absent workers whose jobs move without an operator."""
     silent_seeds: tuple[str, ...] = ()
-    """The seeds for which a new node waits, if nothing else makes it wait."""
+    """The listed hosts for which a new node waits."""
+    has_most_seeds: bool = False
+    """Whether those are so few that the wait ends by itself."""
+    lacks_seed: bool = False
+    """Whether a new node waits because no seed is running, although no listed host is silent."""
     doubt_timeout: float | None = None
 
 

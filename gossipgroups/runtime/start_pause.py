@@ -25,7 +25,7 @@ class Obstacle(NamedTuple):
 
     find: FindObstacle
     hides_members: bool = False
-    """Whether members may have run unseen behind it, so that the start must meet them after a pause."""
+    """Whether members may have run unseen behind it, so that jobs must wait for them after a pause."""
 
 
 async def raise_or_pause(settings: Settings, find_obstacle: FindObstacle) -> bool:

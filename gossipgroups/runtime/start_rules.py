@@ -17,8 +17,11 @@ With `start_alone`, the coordinator opens at `join_timeout` instead of failing. 
 
 A start passes through these stages:
 
-    PEERS -> LAST_LOOKUPS -+-------------------------------------------+-> [DOWNLOAD] -> Open or Fail
-                           +-> SEED <-> OTHER_PEERS -> OLD_MEMBERS ----+
+    PEERS -> LAST_LOOKUPS -+------------------------+-> [DOWNLOAD] -> Open or Fail
+                           +-> SEED <-> OTHER_PEERS +
+
+An open coordinator may not have met the running workers yet. Only its jobs wait for that
+(`protocol/quorum/founding.py`).
 """
 
 from __future__ import annotations
@@ -67,8 +70,6 @@ class Stage(Enum):
     """The state from a seed, or a lookup that makes this node a seed. There is no limit."""
     OTHER_PEERS = auto()
     """The join, once the wait for a seed has ended."""
-    OLD_MEMBERS = auto()
-    """The members that ran before the seed did, and may not have found it again."""
     DOWNLOAD = auto()
     """The end of a transfer that has outlasted `join_timeout`."""
 
@@ -143,15 +144,13 @@ def decide(
     match wait.stage:
         case Stage.PEERS | Stage.OTHER_PEERS:
             further = _wait_for_peers(status, policy, now, wait, is_resolving=is_resolving)
-            return further or _after_peers(status, policy, wait.stage)
+            return further or _after_peers(status, policy, now, wait.stage)
         case Stage.LAST_LOOKUPS:
             return _after_lookups(status, policy, now, needs_seed=wait.needs_seed)
         case Stage.SEED:
             if policy.needs_seed(status) and not status.has_state:
                 return wait
             return replace(begin(policy, now, now + policy.join_timeout), stage=Stage.OTHER_PEERS)
-        case Stage.OLD_MEMBERS:
-            return _download_or_end(status, policy, now, needs_seed=False)
         case Stage.DOWNLOAD:
             return _follow_download(status, policy, now, wait)
 
@@ -174,14 +173,14 @@ def _wait_for_peers(
     return wait if now < wait.until else None
 
 
-def _after_peers(status: StartStatus, policy: Policy, stage: Stage) -> Wait:
+def _after_peers(status: StartStatus, policy: Policy, now: float, stage: Stage) -> Decision:
     if stage is Stage.PEERS:
         # Recorded now, because a last lookup can drop this node from its seeds.
         return Wait(Stage.LAST_LOOKUPS, needs_seed=policy.needs_seed(status))
     # The lookup that made this node a seed may have found peers whose key it lacks.
     if policy.is_locked_out(status) and not status.has_state:
         return Wait(Stage.SEED)
-    return Wait(Stage.OLD_MEMBERS)
+    return _download_or_end(status, policy, now, needs_seed=False)
 
 
 def _after_lookups(status: StartStatus, policy: Policy, now: float, *, needs_seed: bool) -> Decision:

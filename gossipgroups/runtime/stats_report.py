@@ -56,5 +56,6 @@ def report_stats(handle: NodeHandle) -> dict[str, Any]:
         "jobs_waiting": votes.is_waiting,
         "voting_hosts": {"reached": votes.reached, "silent": votes.voters - votes.reached},
         "absent_nodes": [{"name": name, "host": host} for name, host in votes.absent],
+        "silent_seeds": list(votes.silent_seeds),
         "calls": handle.call_counts.report(),
     }

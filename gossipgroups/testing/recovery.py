@@ -17,12 +17,16 @@ FORGET_INTERVAL = 0.5
 
 
 def forget_exited_nodes(recorder: Recorder) -> None:
-    """Tell the nodes whose jobs wait which nodes have exited."""
+    """Tell the nodes whose jobs wait which nodes have exited, and which listed hosts are down."""
     if not recorder.jobs:
         return
-    exited = frozenset(recorder.exited_nodes)
-    for host, handle in recorder.running_handles() if exited else ():
-        call = handle.send(Forget(exited))
+    exited, handles = frozenset(recorder.exited_nodes), recorder.running_handles()
+    registers = (handle.snapshot.registers.get(handle.node_id) for _, handle in handles if handle.node_id)
+    running_hosts = frozenset(node.address.host for node in registers if node is not None)
+    for host, handle in handles:
+        if not (exited or handle.stats.votes.silent_seeds):
+            continue
+        call = handle.send(Forget(exited, running_hosts))
         call.result.call_when_done(partial(_record, recorder, host, call))
 
 

@@ -3,7 +3,7 @@
     survey --Ping to WILDCARD_ID-->  node
     survey <--Cookie---              node
     survey --Proof, AskAbsent-->     node    repeated for each page, and until the exits have taken effect
-    survey <--Absent---              node
+    survey <--FoundingState, Absent- node
 
 Like an `Observer`, a survey sends no register, so it never becomes a member or a voter.
 """
@@ -15,6 +15,8 @@ from dataclasses import dataclass, field
 
 from gossipgroups.errors import BadPacket
 from gossipgroups.protocol.ids import NODE_ID_BYTES, WILDCARD_ID, Address, NodeId, Peer, Random
+from gossipgroups.protocol.quorum.answers import awaited_in, pack_hosts
+from gossipgroups.protocol.quorum.standing import SeedHosts
 from gossipgroups.protocol.swim.probe import Numbers
 from gossipgroups.protocol.wire.codec import pack_section, unpack_payload
 from gossipgroups.protocol.wire.header import unpack_header
@@ -25,6 +27,8 @@ from gossipgroups.protocol.wire.messages import (
     Absentee,
     AskAbsent,
     Cookie,
+    ForgetHosts,
+    FoundingState,
     Ping,
     Proof,
 )
@@ -48,13 +52,23 @@ class _Question:
 
 
 class Survey:
-    """One round of questions to `peers`. Each is also told that the nodes in `exited` have exited."""
+    """One round of questions to `peers`. Each is also told that the nodes in `exited` have exited.
+
+    Likewise, it is told that the listed hosts in `down` run no node.
+    """
 
     def __init__(
-        self, seal: Seal, random: Random, peers: Iterable[Peer], exited: Collection[NodeId] = ()
+        self,
+        seal: Seal,
+        random: Random,
+        peers: Iterable[Peer],
+        exited: Collection[NodeId] = (),
+        down: Collection[str] = (),
     ) -> None:
         self.answers: dict[NodeId, Absent] = {}
         """Each node's latest complete answer, with the entries of all its pages."""
+        self.awaited: dict[NodeId, SeedHosts | None] = {}
+        """The listed hosts that each node's jobs wait for."""
         self.running: set[NodeId] = set()
         """The nodes that have replied at all. Those of every release do."""
         self._me = NodeId(random.randbytes(NODE_ID_BYTES))
@@ -62,12 +76,13 @@ class Survey:
         self._outbox = Outbox(self._me, seal)
         self._numbers = Numbers(random)
         self._exited = frozenset(exited)
+        self._down = frozenset(down)
         self._open = {peer.node_id: _Question(peer, sorted(exited)) for peer in peers}
         self._is_retry = False
 
     @property
     def unfinished(self) -> Collection[NodeId]:
-        """The nodes that have not answered, or still list a node that has exited."""
+        """The nodes that have not answered, or still wait for a node or host that is down."""
         return self._open.keys()
 
     def ask(self) -> None:
@@ -94,6 +109,8 @@ class Survey:
                 is_first, question.cookie = question.cookie is None, section.cookie
                 if is_first:  # a node that refuses every cookie must not cause a flood
                     self._send(question)
+            elif isinstance(section, FoundingState):
+                self.awaited[header.sender] = awaited_in(section)
             elif isinstance(section, Absent) and section.after == question.after:
                 self._on_page(question, section)
 
@@ -107,8 +124,13 @@ class Survey:
         unsent = question.untold[MAX_EXITED:]
         remaining = self._exited.intersection(entry.node_id for entry in listed)
         question.untold = unsent + sorted(remaining.difference(unsent))
-        if not question.untold:
+        if not (question.untold or self._untold_hosts(question)):
             del self._open[question.peer.node_id]
+
+    def _untold_hosts(self, question: _Question) -> list[str]:
+        """Return the hosts that are down, and for which a node has last said that it waits."""
+        awaited = self.awaited.get(question.peer.node_id)
+        return [] if awaited is None else sorted(self._down.intersection(awaited.silent))
 
     def _send(self, question: _Question) -> None:
         if question.cookie is None:
@@ -118,6 +140,8 @@ class Survey:
             peer = question.peer
             request = AskAbsent(question.after, has_jobs=0, exited=question.untold[:MAX_EXITED])
             sections = [pack_section(Proof(question.cookie)), pack_section(request)]
+            if hosts := self._untold_hosts(question):
+                sections.insert(1, pack_section(ForgetHosts(pack_hosts(hosts))))
         self._outbox.add_together(peer, sections)
         if self._is_retry:  # a rotation may not have reached that node
             self._outbox.add_under_other_keys(peer, *sections)

@@ -21,6 +21,7 @@ from gossipgroups.errors import GossipError, InvalidValue
 from gossipgroups.jobs.rules.listing import list_jobs
 from gossipgroups.protocol.ids import NodeId, Peer
 from gossipgroups.protocol.quorum.absent import ANY_JOB, AbsentNode
+from gossipgroups.protocol.quorum.standing import SeedHosts
 from gossipgroups.protocol.stats import Votes
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.wire.messages import Absent, decode_time
@@ -41,11 +42,15 @@ class Witness(NamedTuple):
 
 
 async def run_survey(
-    connection: Connection, peers: Collection[Peer], seconds: float, exited: Collection[NodeId] = ()
+    connection: Connection,
+    peers: Collection[Peer],
+    seconds: float,
+    exited: Collection[NodeId] = (),
+    down: Collection[str] = (),
 ) -> Survey:
     """Question nodes until all have answered, or for `seconds`. Raises `GossipError` for unreadable keys."""
     seal = make_seal(connection.cluster, read_keys(connection), os.urandom)
-    survey = Survey(seal, random.SystemRandom(), peers, exited)
+    survey = Survey(seal, random.SystemRandom(), peers, exited, down)
     addresses = [peer.address for peer in peers]
     with trio.move_on_after(seconds):
         # A seed on loopback may have peers on other hosts.
@@ -79,17 +84,17 @@ async def read_witnesses(connection: Connection, observation: Observation) -> li
         Witness(
             snapshot.registers[node_id].name,
             # With `doubt_timeout=0`, a node has jobs without being a witness.
-            _votes_of(answer, live)._replace(has_jobs=node_id in callers),
+            _votes_of(answer, survey.awaited.get(node_id), live)._replace(has_jobs=node_id in callers),
         )
         for node_id, answer in sorted(survey.answers.items())
     ]
 
 
-def _votes_of(answer: Absent, live: Collection[NodeId]) -> Votes:
+def _votes_of(answer: Absent, seeds: SeedHosts | None, live: Collection[NodeId]) -> Votes:
     """Convert an answer, whose list also has the suspects."""
     absent = [AbsentNode.decode(entry, 0.0) for entry in answer.absentees if entry.node_id not in live]
     outvoted = [node for node in absent if node.outvoted_at <= 0.0 and ANY_JOB in node.tags]
-    return Votes(
+    votes = Votes(
         is_waiting=bool(answer.is_waiting),
         voters=answer.voters,
         reached=answer.reached,
@@ -97,6 +102,7 @@ def _votes_of(answer: Absent, live: Collection[NodeId]) -> Votes:
         outvoted=tuple(sorted((node.name, node.address.host) for node in outvoted)),
         doubt_timeout=decode_time(answer.doubt_timeout),
     )
+    return votes if seeds is None else seeds.add_to(votes)
 
 
 def through(node: LocalNode, connection: Connection) -> Connection:

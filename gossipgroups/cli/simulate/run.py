@@ -19,6 +19,7 @@ from gossipgroups.cli.simulate.programs import Program, workload
 from gossipgroups.cli.simulate.result import Result
 from gossipgroups.cli.simulate.scenario import SUSPENDED, Change, Outage, Scenario, node_name, sides_of
 from gossipgroups.errors import first_exception
+from gossipgroups.formatting.waits import choose_waiting, describe_wait
 from gossipgroups.testing import NotSimulated
 from gossipgroups.testing.cluster import Cluster
 from gossipgroups.testing.schedule import run_in_virtual_time, runner_of
@@ -37,6 +38,7 @@ def simulate(
 ) -> Result:
     """Run a scenario with `program`, or the built-in workload. `on_second` is called every virtual second."""
     sockets = program is not None and program.sockets
+    final_waits: list[str] = []
     with _silenced(), ScenarioNetwork(scenario, seed, sockets=sockets) as network:
         function, backend = (partial(workload, scenario), "trio") if program is None else program.load()
         observer = Observer(scenario, seed, network.traffic, is_custom=program is not None, record=record)
@@ -44,7 +46,7 @@ def simulate(
         cluster = Cluster(network, network.hosts, run, function, recorder=observer.recorder, keep_going=True)
         try:
             run_in_virtual_time(
-                seed, partial(cluster.run, partial(_play, scenario, network, cluster, on_second))
+                seed, partial(cluster.run, partial(_play, scenario, network, cluster, on_second, final_waits))
             )
         except BaseExceptionGroup as group:  # trio wraps Ctrl-C
             raise first_exception(group) from None
@@ -65,6 +67,7 @@ def simulate(
         raise NotSimulated(f"it seems to use {other}; pass --backend {other}\n{result.traceback.rstrip()}")
     if program is not None:
         result.warnings = list(_warnings(scenario, network, observer, result))
+    result.warnings += final_waits
     return result
 
 
@@ -95,7 +98,11 @@ def _silenced() -> Iterator[None]:
 
 
 async def _play(
-    scenario: Scenario, network: ScenarioNetwork, cluster: Cluster, on_second: Callable[[], None] | None
+    scenario: Scenario,
+    network: ScenarioNetwork,
+    cluster: Cluster,
+    on_second: Callable[[], None] | None,
+    final_waits: list[str],
 ) -> None:
     next_second = 1
 
@@ -123,6 +130,9 @@ async def _play(
             for slot in sorted(change.outage.slots):
                 _apply(cluster, change, node_name(slot))
     await sleep_until(scenario.duration)
+    counts = [(host, handle.stats.votes) for host, handle in cluster.recorder.running_handles()]
+    if waiting := choose_waiting(counts):
+        final_waits.append(f"at the end, {describe_wait(*waiting)}")
     cluster.recorder.close()
 
 

@@ -7,7 +7,7 @@ One node that finds them is enough. Nodes therefore take turns, `SEED_SEEKERS` a
 live set, so that the rate of lookups does not grow with the cluster.
 
 The node at index i of n first resolves the seeds after floor(i / `SEED_SEEKERS`) intervals, and then every
-ceil(n / `SEED_SEEKERS`) intervals. The interval begins as `lost_seed_interval`. A long stall also causes a
+ceil(n / `SEED_SEEKERS`) intervals. The interval is `lost_seed_interval`. A long stall also causes a
 lookup (`absences.py`).
 """
 
@@ -16,26 +16,20 @@ from __future__ import annotations
 from collections.abc import Callable
 from math import ceil, inf
 
-from gossipgroups.config import Config
-from gossipgroups.protocol.backoff import backoff
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.swim.live import LiveSet
 
-SEED_SEEKERS = 5
+SEED_SEEKERS = 2
 """While no seed is live, a cluster of any size resolves them about as often as this many nodes would."""
-TURNS_PER_BACKOFF = 60
-"""Turns after which the interval doubles, up to `Config.seed_interval`. A rollout needs fewer."""
 
 
 class Lookups:
     """One node's schedule. Times are in seconds on the node's clock."""
 
-    def __init__(self, me: NodeId, live: LiveSet, interval: float, config: Config) -> None:
+    def __init__(self, me: NodeId, live: LiveSet, interval: float) -> None:
         self._me = me
         self._live = live
         self._interval = interval
-        self._max_interval = config.seed_interval
-        self._turns = 0
         self.on_due: Callable[[], object] | None = None
         """Starts a lookup, later in the caller's loop. `None` if the seeds cannot change."""
         self.deadline: float = inf
@@ -48,15 +42,11 @@ class Lookups:
     def update(self, has_lost_seeds: bool, now: float) -> None:
         """Start, continue or end the lookups."""
         if self.on_due is None or not has_lost_seeds:
-            self.deadline, self._turns = inf, 0
+            self.deadline = inf
             return
         if self.deadline == inf:
             self.deadline = now + self._interval * ((self._live.index(self._me) or 0) // SEED_SEEKERS)
         if self.deadline <= now:
             turns = max(1, ceil(len(self._live) / SEED_SEEKERS))
-            doublings = self._turns // TURNS_PER_BACKOFF
-            self.deadline = now + turns * backoff(
-                doublings, initial=self._interval, maximum=self._max_interval
-            )
-            self._turns += turns
+            self.deadline = now + turns * self._interval
             self.on_due()

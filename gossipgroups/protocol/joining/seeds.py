@@ -35,8 +35,10 @@ class SeedList:
         """The address that this node advertises."""
         self._own_addresses = {own}
         """Addresses that appear to loop back to this node."""
-        self._refused: set[Address] = set()
-        """Seeds whose port was closed."""
+        self.unresolved: tuple[str, ...] = ()
+        """The names that have no address yet, because no name server has answered."""
+        self.closed_at: dict[Address, float] = {}
+        """When each seed's port was last reported as closed, unless it has answered since."""
         self.answered: set[Address] = set()
         """Seeds that replied during the join, if only with a cookie. This node fetches the state there."""
         self._silent_rounds = 0
@@ -54,7 +56,7 @@ class SeedList:
             addresses = tuple(dict.fromkeys(self.addresses + addresses))
         has_new = not set(addresses).issubset(self.addresses)
         self.addresses, self.in_order = addresses, sorted(addresses)
-        self._refused &= set(addresses)
+        self.closed_at = {seed: self.closed_at[seed] for seed in addresses if seed in self.closed_at}
         self._live_seeds = {}
         self._replied = {seed: self._replied[seed] for seed in addresses if seed in self._replied}
         return has_new
@@ -70,7 +72,7 @@ class SeedList:
 
     def on_answer(self, address: Address, sender: NodeId) -> None:
         """Record that another node has answered a ping to `address`, which need not be a seed."""
-        self._refused.discard(address)
+        self.closed_at.pop(address, None)
         if address != self.own_address:
             self._own_addresses.discard(address)
         if address in self.addresses:
@@ -79,10 +81,10 @@ class SeedList:
                 self.answered.add(address)
                 self._silent_rounds = 0
 
-    def on_refused(self, address: Address) -> None:
+    def on_refused(self, address: Address, now: float) -> None:
         """Record a closed port."""
         if address in self.addresses:
-            self._refused.add(address)
+            self.closed_at[address] = now
 
     def on_own_ping(self, destination: Address, source: Address) -> bool:
         """Handle this node's own ping, and return whether it shows that `destination` leads to this node."""
@@ -116,7 +118,26 @@ class SeedList:
         """Whether the seeds that replied have since gone silent or closed their ports."""
         if not self.answered:
             return False
-        return self._silent_rounds > SEED_TRIES or self.answered <= self._refused
+        return self._silent_rounds > SEED_TRIES or self.answered <= self.closed_at.keys()
+
+    def by_host(self) -> dict[str, list[Address]]:
+        """Return the seeds of this node's IP version by host. All of its own host's are under one address."""
+        own_host = self.own_address.host
+        own_hosts = {address.host for address in self._own_addresses}
+        hosts: dict[str, list[Address]] = {}
+        for seed in self.addresses:
+            if (":" in seed.host) == (":" in own_host):
+                is_here = seed.host in own_hosts or _is_loopback(seed.host)
+                hosts.setdefault(own_host if is_here else seed.host, []).append(seed)
+        return hosts
+
+    def missing_hosts(self) -> list[str]:
+        """Return the hosts on which no seed is this node or has been found."""
+        return [
+            host
+            for host, seeds in self.by_host().items()
+            if self._own_addresses.isdisjoint(seeds) and not any(map(self.is_found, seeds))
+        ]
 
     def to_contact(self) -> list[Address]:
         """Return the seeds that the next round should ping.
@@ -158,7 +179,7 @@ class SeedList:
         return next((seed for seed, replied in self._replied.items() if replied == node_id), None)
 
     def _is_usable(self, seed: Address) -> bool:
-        return seed not in self._own_addresses and seed not in self._refused
+        return seed not in self._own_addresses and seed not in self.closed_at
 
     def _is_live(self, seed: Address) -> bool:
         """Return whether an unsuspected node has the address `seed`. A suspect may have restarted there."""
@@ -173,6 +194,10 @@ class SeedList:
             return False
         self._live_seeds[seed] = found
         return True
+
+
+def _is_loopback(host: str) -> bool:
+    return host.startswith("127.") or host == "::1"
 
 
 def _is_echo(source: Address, destination: Address) -> bool:

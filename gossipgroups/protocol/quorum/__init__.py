@@ -9,8 +9,8 @@ each host of a live or absent node has one vote.
   lease and cleanup have ended (`electorate.py`, `hold_time.py`). Two sides of a partition therefore never
   do one each.
 - A process that has exited neither votes nor holds claims (`exits.py`).
-- A new process takes over its peers' list of absent nodes (`inquiries.py`), or waits for its seeds if it
-  has no peers (`silent_seeds.py`).
+- A new process takes over its peers' list of absent nodes (`inquiries.py`). It starts nothing until a peer,
+  or a count of the listed hosts, shows that it knows the workers (`founding.py`).
 
 `role.py` says which nodes apply these rules, `witness.py` connects them, and
 `jobs/rules/takeover.py` applies the result to shards.

@@ -1,16 +1,23 @@
-"""Builds a node's reply to `AskAbsent`."""
+"""Builds and reads a node's reply to `AskAbsent`."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import replace
+from itertools import accumulate
 from operator import attrgetter
 
 from gossipgroups.config import Config
+from gossipgroups.protocol.ids import decode_name, encode_name
 from gossipgroups.protocol.packing import pack
 from gossipgroups.protocol.quorum.absent import AbsentNode
+from gossipgroups.protocol.quorum.founding import Founding
+from gossipgroups.protocol.quorum.standing import SeedHosts
 from gossipgroups.protocol.wire.codec import SECTION_CAPACITY, pack_section
-from gossipgroups.protocol.wire.messages import MAX_ENTRIES, Absent, Absentee, encode_time
+from gossipgroups.protocol.wire.messages import MAX_ENTRIES, Absent, Absentee, FoundingState, encode_time
+
+MAX_HOST_BYTES = 256
+"""The room for the names of hosts in a datagram. It holds at least 15 IPv4 addresses."""
 
 
 def empty_answer(after: bytes, config: Config) -> Absent:
@@ -31,9 +38,31 @@ def empty_answer(after: bytes, config: Config) -> Absent:
     )
 
 
-def with_page(answer: Absent, nodes: Iterable[AbsentNode], now: float) -> Absent:
+def founding_state(founding: Founding, *, has_jobs: bool) -> FoundingState:
+    """Return the section that precedes a reply."""
+    awaited = founding.awaited if has_jobs else None
+    if awaited is None:
+        return FoundingState(int(founding.is_founded), is_waiting=0, is_minority=0, silent=[])
+    return FoundingState(0, 1, int(awaited.is_minority), pack_hosts(awaited.silent))
+
+
+def awaited_in(state: FoundingState) -> SeedHosts | None:
+    """Return the hosts that the sender of this section waits for, if it does."""
+    if not state.is_waiting:
+        return None
+    return SeedHosts(tuple(map(decode_name, state.silent)), bool(state.is_minority))
+
+
+def pack_hosts(hosts: Iterable[str]) -> list[bytes]:
+    """Encode as many of these hosts as fit in `MAX_HOST_BYTES`."""
+    names = list(map(encode_name, hosts))
+    sizes = accumulate(len(name) + 2 for name in names)
+    return [name for name, size in zip(names, sizes, strict=True) if size <= MAX_HOST_BYTES][:MAX_ENTRIES]
+
+
+def with_page(answer: Absent, nodes: Iterable[AbsentNode], reserved: int, now: float) -> Absent:
     """Add the nodes whose ids follow `answer.after`, as far as they fit in one datagram."""
-    room = capacity = SECTION_CAPACITY - len(pack_section(answer))
+    room = capacity = SECTION_CAPACITY - reserved - len(pack_section(answer))
     page: list[Absentee] = []
     for node in sorted(nodes, key=attrgetter("node_id")):
         if node.node_id > answer.after:

@@ -5,6 +5,8 @@ therefore asks the workers and seeds that it meets first, and adopts their lists
 seed keep such a list, so that the list outlives the last worker on the seed's side of a partition.
 A node begins again whenever it learns of the death of one that it has never met, as after a partition.
 
+Each answer says whether its sender is founded (`founding.py`). A node with jobs keeps asking until it is.
+
 A node without a majority keeps asking, because it may miss nodes that have long been replaced. If a worker
 with a majority and the same live nodes does not miss them, they count as exited: that worker runs the jobs
 anyway, so further waiting would prevent nothing.
@@ -22,10 +24,10 @@ from math import inf
 
 from gossipgroups.config import Config
 from gossipgroups.protocol.ids import NodeId, Peer
-from gossipgroups.protocol.joining.seeds import SeedList
 from gossipgroups.protocol.quorum.absent import AbsentNode, unpack_tags
 from gossipgroups.protocol.quorum.electorate import Electorate
 from gossipgroups.protocol.quorum.exits import MAX_WATCHES, Exits
+from gossipgroups.protocol.quorum.founding import Founding
 from gossipgroups.protocol.quorum.workers import Workers
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.wire.codec import pack_section
@@ -39,6 +41,7 @@ GIVE_UP_PERIODS = 2
 MIN_RETRY_PERIODS = 0.1
 RECHECK_PERIODS = 5
 """Probe periods between the questions of a node that keeps asking."""
+UNFOUNDED_RECHECK_PERIODS = 0.5
 MAX_SEEDS = 8
 
 
@@ -59,7 +62,7 @@ class Inquiries:
         electorate: Electorate,
         workers: Workers,
         exits: Exits,
-        seeds: SeedList,
+        founding: Founding,
         outbox: Outbox,
         ack_timeout: Callable[[], float],
         config: Config,
@@ -70,7 +73,8 @@ class Inquiries:
         self._electorate = electorate
         self._workers = workers
         self._exits = exits
-        self._seeds = seeds
+        self._seeds = founding.seeds
+        self._founding = founding
         self._outbox = outbox
         self._ack_timeout = ack_timeout
         self._period = config.probe_period
@@ -89,7 +93,7 @@ class Inquiries:
 
     def is_new(self, now: float) -> bool:
         """Return whether the node still adopts its peers' lists."""
-        return now < self._new_until
+        return now < self._new_until or not self._founding.is_founded
 
     def begin_again(self) -> None:
         """Ask and adopt as a new node does."""
@@ -105,9 +109,12 @@ class Inquiries:
 
         may_miss_exit = not all(map(self._exits.is_connected, self._electorate.holders(now)))
         must_recheck = may_miss_exit or (bool(self._electorate.absent) and not has_majority)
-        informants = (self._healthy_workers() or seeds) if must_recheck else []
+        if self._workers.groups and not self._founding.is_founded:
+            informants, periods = [*seeds, *self._healthy_workers()], UNFOUNDED_RECHECK_PERIODS
+        else:
+            informants, periods = (self._healthy_workers() or seeds) if must_recheck else [], RECHECK_PERIODS
         if informants and now >= self._recheck_at:
-            self._recheck_at, self._rechecks = now + RECHECK_PERIODS * self._period, self._rechecks + 1
+            self._recheck_at, self._rechecks = now + periods * self._period, self._rechecks + 1
             self._ask(informants[self._rechecks % len(informants)], now)
 
         self._send(now)
@@ -146,7 +153,7 @@ class Inquiries:
         """Drop a node that is no longer live."""
         self._asked.discard(node_id)
 
-    def on_answer(self, peer: Peer, answer: Absent, now: float) -> None:
+    def on_answer(self, peer: Peer, answer: Absent, now: float, *, is_founded: bool) -> None:
         """Handle a page of a peer's list. Call `step` afterwards."""
         question = self._open.get(peer.node_id)
         if question is None or question.after != answer.after:
@@ -168,6 +175,9 @@ class Inquiries:
         if is_last:
             del self._open[peer.node_id]
             self._is_answered |= bool(answer.vouches_for) or not self._open
-            self._new_until = min(self._new_until, now + NEW_PERIODS * self._period)
+            new_until = self._new_until if self._founding.is_founded else inf
+            self._new_until = min(new_until, now + NEW_PERIODS * self._period)
+            if is_founded or answer.vouches_for:  # until 0.12.0, which can only vouch
+                self._founding.on_word()
         else:
             self._open[peer.node_id] = _Question(now + GIVE_UP_PERIODS * self._period, after=listed[-1])

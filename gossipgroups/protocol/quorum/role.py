@@ -6,27 +6,30 @@ Only witnesses apply the quorum rules. Other nodes vote by acking pings, and pay
 from __future__ import annotations
 
 from collections.abc import Callable
-from math import inf
 
 from gossipgroups.config import Config
-from gossipgroups.protocol.ids import Peer
-from gossipgroups.protocol.quorum.answers import empty_answer
+from gossipgroups.protocol.ids import Peer, decode_name
+from gossipgroups.protocol.quorum.answers import empty_answer, founding_state
+from gossipgroups.protocol.quorum.founding import Founding
 from gossipgroups.protocol.quorum.standing import QuorumReport, Standing
 from gossipgroups.protocol.quorum.witness import Witness
 from gossipgroups.protocol.swim.connections import Attempt
 from gossipgroups.protocol.wire.codec import pack_section
-from gossipgroups.protocol.wire.messages import Absent, AskAbsent
+from gossipgroups.protocol.wire.messages import Absent, AskAbsent, ForgetHosts
 from gossipgroups.protocol.wire.outbox import Outbox
 
-_UNRESTRICTED, _NO_REPORT = Standing(), QuorumReport()
+_UNRESTRICTED, _UNFOUNDED, _NO_REPORT = Standing(), Standing(may_start=False), QuorumReport()
 
 
 class QuorumRole:
     """One node's part in the quorum rules. Times are in seconds on the node's clock."""
 
-    def __init__(self, create: Callable[[], Witness], outbox: Outbox, config: Config) -> None:
+    def __init__(
+        self, create: Callable[[], Witness], founding: Founding, outbox: Outbox, config: Config
+    ) -> None:
         self.witness: Witness | None = None
         self._create = create
+        self._founding = founding
         self._outbox = outbox
         self._config = config
         self._parts: tuple[tuple[Attempt, ...], tuple[Attempt, ...]] = (), ()
@@ -35,7 +38,9 @@ class QuorumRole:
     @property
     def standing(self) -> Standing:
         """What the node's jobs may do. It is replaced only when it changes."""
-        return _UNRESTRICTED if self.witness is None else self.witness.standing
+        if self.witness is None:
+            return _UNRESTRICTED if self._founding.is_founded else _UNFOUNDED
+        return self.witness.standing
 
     @property
     def report(self) -> QuorumReport:
@@ -45,15 +50,26 @@ class QuorumRole:
     @property
     def deadline(self) -> float:
         """When `tick` is next due."""
-        return inf if self.witness is None else self.witness.deadline
+        due = self._founding.deadline
+        return due if self.witness is None else min(due, self.witness.deadline)
 
     def tick(self, now: float) -> None:
         """Apply the rules, if anything has changed or is due."""
+        if now >= self._founding.deadline:
+            self._count_hosts(now)
         if self.witness is not None and now >= self.witness.deadline:
             self.witness.step(now)
 
+    def _count_hosts(self, now: float) -> None:
+        founding = self._founding
+        before = founding.is_founded, founding.awaited
+        founding.step(now)
+        if self.witness is not None and (founding.is_founded, founding.awaited) != before:
+            self.witness.on_founding_change()
+
     def set_groups(self, groups: frozenset[str], now: float) -> None:
         """Set the groups in which the node has jobs."""
+        self._founding.on_call(now)
         if (witness := self._become_witness(now)) is not None:
             witness.set_groups(groups)
             self.tick(now)
@@ -77,17 +93,26 @@ class QuorumRole:
         if self._outbox.withholds(peer):
             return
         witness = self._become_witness(now) if question.has_jobs else self.witness
+        self._count_hosts(now)
+        state = pack_section(founding_state(self._founding, has_jobs=self.report.has_jobs))
         if witness is None:
             answer = empty_answer(question.after, self._config)
         else:
             witness.forget(question.exited, now)
-            answer = witness.answer(question.after, now)
-        self._outbox.answer(peer, pack_section(answer))
+            answer = witness.answer(question.after, len(state), now)
+        self._outbox.add_together(peer, [state, pack_section(answer)])
 
-    def on_answer(self, peer: Peer, answer: Absent, now: float) -> None:
+    def on_forget_hosts(self, peer: Peer, section: ForgetHosts) -> None:
+        """Take an operator's word that listed hosts are down, once the command's address is validated."""
+        if not self._outbox.withholds(peer):
+            self._founding.vacate(
+                set(map(decode_name, section.hosts)).intersection(self._founding.census.silent)
+            )
+
+    def on_answer(self, peer: Peer, answer: Absent, now: float, *, is_founded: bool) -> None:
         """Handle a peer's list of absent nodes."""
         if self.witness is not None:
-            self.witness.on_answer(peer, answer, now)
+            self.witness.on_answer(peer, answer, now, is_founded=is_founded)
 
     def _become_witness(self, now: float) -> Witness | None:
         if self.witness is None and self._config.doubt_timeout != 0:

@@ -8,6 +8,7 @@ from types import MappingProxyType
 from typing import NamedTuple
 
 from gossipgroups.protocol.ids import Address, NodeId
+from gossipgroups.protocol.stats import Votes
 
 type ClaimRecords = Mapping[str, bytes]
 """A node's encoded claims, by job id."""
@@ -20,8 +21,10 @@ class Standing(NamedTuple):
     """Whether it has a lease. Without one, it must cancel its runs."""
     may_start: bool = True
     """Whether it may start the shards that none of the `holders` can be running."""
+    awaits_seeds: bool = False
+    """Whether it may start nothing until listed hosts answer, or can no longer be running its jobs."""
     may_be_cut_off: bool = False
-    """Whether it has never met another host although a seed is silent. Its runs then lose any conflict."""
+    """Whether `Config.doubt_timeout` has founded it, and it has met no other host. It loses conflicts."""
     holders: Mapping[NodeId, ClaimRecords | None] = MappingProxyType({})
     """The absent workers, with the claims that are still in force, or `None` if those are unknown."""
 
@@ -63,6 +66,24 @@ class Tally(NamedTuple):
         return self.has_all_workers or self.has_most_hosts
 
 
+class SeedHosts(NamedTuple):
+    """The listed hosts that keep a new node from its first job."""
+
+    silent: tuple[str, ...]
+    """It is empty if all hosts are within reach, but no seed is running."""
+    is_minority: bool
+    """Whether they are so few that the wait ends by itself."""
+
+    def add_to(self, votes: Votes) -> Votes:
+        """Return the votes of a node that waits for these hosts."""
+        return votes._replace(
+            is_waiting=True,
+            silent_seeds=self.silent,
+            has_most_seeds=self.is_minority,
+            lacks_seed=not self.silent,
+        )
+
+
 class QuorumReport(NamedTuple):
     """The state of the quorum rules, for logs, metrics and commands."""
 
@@ -71,10 +92,11 @@ class QuorumReport(NamedTuple):
     has_lease: bool = True
     is_waiting: bool = False
     """Whether jobs wait until hosts return, are replaced or are forgotten."""
-    silent_seeds: tuple[Address, ...] = ()
-    """The seeds for which a new node waits before its first job."""
-    ignored_seeds: tuple[Address, ...] = ()
-    """The silent seeds of a node that has met no other host, and runs its jobs regardless."""
+    awaited_seeds: SeedHosts | None = None
+    ignored_seeds: tuple[str, ...] = ()
+    """The silent listed hosts, if `Config.doubt_timeout` has founded a node that has met no other host."""
+    empty_seeds: tuple[str, ...] = ()
+    """The listed hosts whose closed ports have founded such a node."""
     held_until: float = -inf
     """When the claims of absent workers end, on the node's clock. It is infinite while jobs wait."""
     timed_out: tuple[Absence, ...] = ()

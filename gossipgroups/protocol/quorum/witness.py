@@ -7,14 +7,14 @@ from math import inf
 
 from gossipgroups.config import Config
 from gossipgroups.protocol.ids import NodeId, Peer
-from gossipgroups.protocol.joining.seeds import SeedList
 from gossipgroups.protocol.quorum.absent import ANY_JOB, pack_tags
 from gossipgroups.protocol.quorum.answers import empty_answer, with_page
+from gossipgroups.protocol.quorum.census import Census
 from gossipgroups.protocol.quorum.electorate import Electorate
 from gossipgroups.protocol.quorum.exits import Exits
+from gossipgroups.protocol.quorum.founding import Founding
 from gossipgroups.protocol.quorum.inquiries import Inquiries
 from gossipgroups.protocol.quorum.lease import Lease
-from gossipgroups.protocol.quorum.silent_seeds import SilentSeeds
 from gossipgroups.protocol.quorum.standing import Absence, QuorumReport, Standing, Tally
 from gossipgroups.protocol.quorum.workers import Workers
 from gossipgroups.protocol.registers import MembershipRegister, NodeRegister, Register
@@ -38,11 +38,10 @@ class Witness:
         self,
         state: State,
         detector: Detector,
-        seeds: SeedList,
         outbox: Outbox,
         is_authentic: Callable[[Peer], bool],
         config: Config,
-        started_at: float,
+        founding: Founding,
     ) -> None:
         self.standing = Standing()
         self.report = QuorumReport()
@@ -56,9 +55,10 @@ class Witness:
         self._lease = Lease(config.probe_period, self._ping)
         ack_timeout = detector.prober.ack_timeout
         self._inquiries = Inquiries(
-            state, self._electorate, self._workers, self.exits, seeds, outbox, ack_timeout, config
+            state, self._electorate, self._workers, self.exits, founding, outbox, ack_timeout, config
         )
-        self._silent_seeds = SilentSeeds(seeds, config, started_at)
+        self._founding = founding
+        self._has_met_host = False
         state.live.changed = set()
         self._add_live(state.live.ids)
         self._have_nodes_changed = True
@@ -149,9 +149,13 @@ class Witness:
         self.exits.changed(attempt, change, now)
         self._deadline = -inf
 
-    def on_answer(self, peer: Peer, answer: Absent, now: float) -> None:
-        """Handle a peer's list of absent nodes."""
-        self._inquiries.on_answer(peer, answer, now)
+    def on_answer(self, peer: Peer, answer: Absent, now: float, *, is_founded: bool) -> None:
+        """Handle a peer's list of absent nodes. `is_founded` is what the peer says of itself."""
+        self._inquiries.on_answer(peer, answer, now, is_founded=is_founded)
+        self._deadline = -inf
+
+    def on_founding_change(self) -> None:
+        """Handle a change of `Founding.is_founded` or `Founding.awaited`."""
         self._deadline = -inf
 
     def forget(self, node_ids: list[NodeId], now: float) -> None:
@@ -182,13 +186,12 @@ class Witness:
         while electorate.retire(tally, now):
             tally = self._count(now)
         self._contact_peers(tally, now)
-        self._silent_seeds.step(tally, now)
         self._publish(tally, now)
-        timers = self.exits.deadline, self._inquiries.deadline, self._silent_seeds.deadline
+        timers = self.exits.deadline, self._inquiries.deadline
         self._stepped_at, self._deadline = now, min(electorate.next_change(tally, now), *timers)
 
     def _publish(self, tally: Tally, now: float) -> None:
-        electorate, seeds = self._electorate, self._silent_seeds
+        electorate, founding = self._electorate, self._founding
         has_lease, holders = self._lease.is_valid(now), electorate.holders(now)
         # In a tie, each side may hand over its own shards, once it knows which workers are on the other.
         silent = self._peers.silent()
@@ -201,11 +204,14 @@ class Witness:
         claims = electorate.claims_in_force(now)
         if is_settled_tie:
             claims.update(dict.fromkeys(silent_workers))  # they count as absent, with unknown claims
-        is_informed = self._inquiries.is_informed and not seeds.is_waiting
+        is_informed = self._inquiries.is_informed and founding.is_founded
+        self._has_met_host |= tally.reached > 1
+        lone_count = founding.census if founding.is_founded and not self._has_met_host else Census()
         standing = Standing(
             may_keep=has_lease,
             may_start=has_lease and is_informed and (tally.has_majority or is_settled_tie),
-            may_be_cut_off=bool(seeds.unreached),
+            awaits_seeds=founding.awaited is not None,
+            may_be_cut_off=not lone_count.has_majority,
             holders=claims,
         )
         if standing != self.standing:
@@ -216,8 +222,9 @@ class Witness:
             tally=tally,
             has_lease=has_lease,
             is_waiting=held_until == inf or not has_lease,
-            silent_seeds=seeds.unreached if seeds.is_waiting else (),
-            ignored_seeds=() if seeds.is_waiting else seeds.unreached,
+            awaited_seeds=founding.awaited,
+            ignored_seeds=() if lone_count.has_majority else lone_count.silent,
+            empty_seeds=lone_count.closed,
             held_until=held_until,
             timed_out=electorate.timed_out,
         )
@@ -239,7 +246,7 @@ class Witness:
         for node_id in [node_id for node_id in changed if node_id in known and node_id not in live]:
             if node_id in nodes and nodes[node_id].status is Status.DEAD:
                 self._record_death(nodes[node_id], now)
-            self._peers.hosts.remove(node_id)
+            self._remove_live(node_id)
             self._workers.ids.discard(node_id)
             self._lease.forget(node_id)
             self._inquiries.forget(node_id)
@@ -257,9 +264,17 @@ class Witness:
         else:
             exits.add([node_id], now)  # for new peers, which may have had no watch yet
 
+    def _remove_live(self, node_id: NodeId) -> None:
+        host = self._peers.hosts.remove(node_id).host
+        is_missed = any(node.address.host == host for node in self._electorate.absent.values())
+        if host not in self._peers.hosts and not is_missed:
+            self._founding.vacate([host])
+
     def _add_live(self, node_ids: list[NodeId]) -> None:
         for node_id in node_ids:
-            self._peers.hosts.put(node_id, self._state.replica.nodes[node_id].address)
+            address = self._state.replica.nodes[node_id].address
+            self._peers.hosts.put(node_id, address)
+            self._founding.occupy(address.host)
         self._workers.add(node_ids)
 
     def _count(self, now: float) -> Tally:
@@ -294,8 +309,11 @@ class Witness:
         if not (is_pending or is_predecessor):
             prober.start(node, Purpose.VOTE, now)
 
-    def answer(self, after: bytes, now: float) -> Absent:
-        """Return a page of the absent nodes. It includes the silent suspects, which the asker may lack."""
+    def answer(self, after: bytes, reserved: int, now: float) -> Absent:
+        """Return a page of the absent nodes. It includes the silent suspects, which the asker may lack.
+
+        `reserved` bytes of its datagram stay free.
+        """
         if now >= self.deadline:
             self.step(now)
         electorate, report, tags = self._electorate, self.report, self._workers.tags | {ANY_JOB}
@@ -311,4 +329,4 @@ class Witness:
             voters=report.tally.voters,
             reached=report.tally.reached,
         )
-        return with_page(answer, [*electorate.absent.values(), *suspects], now)
+        return with_page(answer, [*electorate.absent.values(), *suspects], reserved, now)

@@ -24,6 +24,17 @@ REMINDER_INTERVAL = 60.0
 TWO_HOSTS_PATIENCE = 600.0
 """Seconds with two hosts after which a cluster is unlikely to be still starting, or in a rollout."""
 
+_ALONE_BESIDE_SILENT_HOSTS = (
+    "coordinator %(coordinator)r runs its jobs although it has met no other host, because its doubt_timeout "
+    "has passed. The listed host(s) %(seeds)s are silent. If this host is cut off, the jobs run twice until "
+    "the network is repaired. If those hosts no longer exist, remove them from the seeds"
+)
+_ALONE_BESIDE_EMPTY_HOSTS = (
+    "coordinator %(coordinator)r runs its jobs although it has met no other host, because the listed host(s) "
+    "%(seeds)s report closed ports. If this service does run there, a firewall rejects its UDP, and the jobs "
+    "run twice: admit the ephemeral ports"
+)
+
 
 class QuorumLog:
     """Follows the quorum reports of the coordinator called `name`. Times are on the node's clock."""
@@ -130,18 +141,17 @@ class QuorumLog:
 
     def _follow_lone_start(self, report: QuorumReport, now: float) -> None:
         """Warn once about jobs that run without any other host's knowledge."""
-        if self._has_warned_alone or not (report.has_jobs and report.ignored_seeds):
+        is_alone = report.has_jobs and bool(report.ignored_seeds or report.empty_seeds)
+        if self._has_warned_alone or not is_alone:
             self._warn_alone_at = inf
         elif now < self._warn_alone_at:
             self._warn_alone_at = min(self._warn_alone_at, now + WARNING_PERIODS * self._config.probe_period)
         else:
             self._warn_alone_at, self._has_warned_alone = inf, True
             logger.warning(
-                "coordinator %(coordinator)r runs its jobs although it has met no other host, and the "
-                "seed(s) %(seeds)s are silent. If this host is cut off, the jobs run twice until the network "
-                "is repaired. If those seeds no longer exist, remove them from the list",
+                _ALONE_BESIDE_SILENT_HOSTS if report.ignored_seeds else _ALONE_BESIDE_EMPTY_HOSTS,
                 coordinator=self._name,
-                seeds=", ".join(map(str, report.ignored_seeds[:MAX_NAMES_SHOWN])),
+                seeds=", ".join((report.ignored_seeds or report.empty_seeds)[:MAX_NAMES_SHOWN]),
             )
 
     def _follow_two_hosts(self, report: QuorumReport, state: State, now: float) -> None:
@@ -164,18 +174,18 @@ class QuorumLog:
 
 def _votes_of(report: QuorumReport, config: Config) -> Votes:
     tally = report.tally
-    silent_seeds = report.silent_seeds if report.has_jobs else ()
+    seeds = report.awaited_seeds if report.has_jobs else None
     is_holding = -inf < report.held_until < inf
-    return Votes(
-        is_waiting=report.is_waiting or bool(silent_seeds),
+    votes = Votes(
+        is_waiting=report.is_waiting,
         has_jobs=report.has_jobs,
         voters=tally.voters,
         reached=tally.reached,
         absent=_on_hosts(tally.absent),
         outvoted=_on_hosts(one for one in tally.absent if one.is_worker and is_holding),
-        silent_seeds=() if report.is_waiting else tuple(map(str, silent_seeds)),
         doubt_timeout=config.doubt_timeout,
     )
+    return votes if seeds is None else seeds.add_to(votes)
 
 
 def _on_hosts(nodes: Iterable[Absence]) -> tuple[NodeOnHost, ...]:

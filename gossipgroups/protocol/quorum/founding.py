@@ -1,0 +1,127 @@
+"""Decides when a new process may trust that it knows the other workers. It is then *founded*.
+
+It is founded as soon as a founded peer says so (`inquiries.py`). Otherwise it counts the listed hosts
+(`census.py`), and does what a running worker does when it loses hosts:
+
+| silent hosts | it waits for | because |
+|---|---|---|
+| none | `time_to_be_found` | members on unlisted hosts find the seeds in that time |
+| fewer than half | its hold time | an owner that is cut off ends its runs in that time |
+| half or more | `Config.doubt_timeout` | they may be running the jobs |
+
+The first two waits begin only once a seed is in its view, because nobody could find it otherwise.
+
+Once it has had a job, the other quorum rules keep its knowledge current, so the founding is final. Until then
+it stays founded only while it counts a majority. It checks that whenever the answer matters.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from math import inf
+
+from gossipgroups.config import Config
+from gossipgroups.protocol.joining.seed_rounds import time_to_be_found
+from gossipgroups.protocol.joining.seeds import SeedList
+from gossipgroups.protocol.quorum.census import Census, take_census
+from gossipgroups.protocol.quorum.hold_time import hold_time_of
+from gossipgroups.protocol.quorum.standing import SeedHosts
+from gossipgroups.protocol.state import State
+
+FIRST_POLL = 0.02
+"""The first interval between counts, in probe periods. It grows with the wait, up to one period."""
+
+
+class Founding:
+    """One node's founding. Times are in seconds on the node's clock."""
+
+    def __init__(self, seeds: SeedList, state: State, config: Config) -> None:
+        self.is_founded = True
+        self.awaited: SeedHosts | None = None
+        """The hosts that it waits for, once the wait has outlasted that of an ordinary start."""
+        self.census = Census()
+        """The latest count. A peer's word clears it."""
+        self.deadline = inf
+        """When `step` must be called."""
+        self.seeds = seeds
+        self._state = state
+        self._config = config
+        self._has_list = self._needs_seed = False
+        self._has_had_job = False
+        self._vacated: set[str] = set()
+        """The listed hosts that are known to run no node, although they may be silent."""
+        self._waiting_since = self._all_since = self._most_since = inf
+
+    def begin(self, *, has_list: bool, needs_seed: bool) -> None:
+        """Apply the rule. Without a list of seeds, the node only waits to be found."""
+        self._has_list, self._needs_seed = has_list, needs_seed
+        self.begin_again()
+
+    def begin_again(self) -> None:
+        """Restart the waits, because the running members could not have found this node so far."""
+        self.is_founded, self.deadline = False, -inf
+        self._waiting_since = self._all_since = self._most_since = inf
+
+    def on_call(self, now: float) -> None:
+        """Handle the call of a job."""
+        self.step(now)
+        self._has_had_job = True
+
+    def on_word(self) -> None:
+        """Take the word of a founded peer, whose list of absent nodes this node has adopted."""
+        self.census = Census()
+        self._found()
+
+    def vacate(self, hosts: Iterable[str]) -> None:
+        """Count these hosts as empty, because their last nodes have exited, or an operator says so."""
+        self._vacated |= {*self.seeds.by_host(), *self.seeds.unresolved}.intersection(hosts)
+        if not self.is_founded:
+            self.deadline = -inf
+
+    def occupy(self, host: str) -> None:
+        """Record that a host has a node again."""
+        self._vacated.discard(host)
+
+    def step(self, now: float) -> None:
+        """Count the listed hosts, unless the founding is final."""
+        if self.is_founded and (self._has_had_job or not self._has_list):
+            return
+        if self._has_list:
+            self.census = take_census(self.seeds, self._state, self._vacated, now)
+        if self.is_founded and self.census.has_majority:
+            return
+        founded_at = self._follow_census(now)
+        if now >= founded_at:
+            self._found()
+            return
+        waited, period = now - self._waiting_since, self._config.probe_period
+        self.is_founded = False
+        self.awaited = self._describe_wait() if waited >= time_to_be_found(self._config) else None
+        self.deadline = min(founded_at, now + min(max(waited / 4, FIRST_POLL * period), period))
+
+    def _follow_census(self, now: float) -> float:
+        """Start or reset the three waits, and return when the first of them ends."""
+        config, census = self._config, self.census
+        has_most = census.has_majority and self._can_be_found
+        self._waiting_since = min(self._waiting_since, now)
+        self._most_since = min(self._most_since, now) if has_most else inf
+        self._all_since = min(self._all_since, now) if has_most and not census.silent else inf
+        doubt_timeout = inf if config.doubt_timeout is None else config.doubt_timeout
+        return min(
+            self._all_since + time_to_be_found(config),
+            self._most_since + max(time_to_be_found(config), hold_time_of(config)),
+            self._waiting_since + max(time_to_be_found(config), doubt_timeout),
+        )
+
+    @property
+    def _can_be_found(self) -> bool:
+        seeds = self.seeds
+        return not self._needs_seed or seeds.includes_self or any(map(seeds.is_found, seeds.addresses))
+
+    def _describe_wait(self) -> SeedHosts | None:
+        if self._all_since < inf:
+            return None
+        return SeedHosts(self.census.silent, is_minority=self._most_since < inf)
+
+    def _found(self) -> None:
+        self.is_founded, self.awaited, self.deadline = True, None, inf
