@@ -16,6 +16,7 @@ from typing import Protocol
 
 import trio
 
+from gossipgroups.discovery.doors import door_port, has_door
 from gossipgroups.discovery.names import (
     LOOKUP_ERRORS,
     LOOKUP_TIMEOUT,
@@ -156,12 +157,19 @@ class NamedSeeds:
 
     @property
     def known(self) -> tuple[Address, ...]:
-        """The latest addresses of all seeds, in the order of the seeds."""
+        """The latest addresses of all seeds, in the order of the seeds, and then their doors."""
         addresses = [address for lookup in self._lookups.values() for address in lookup.addresses]
         if self._own is not None and self.is_directory:
             own_address, _ = self._own
             addresses.append(own_address)  # a node that is its own seed may start a cluster
-        return tuple(dict.fromkeys(addresses))
+        return tuple(dict.fromkeys((*addresses, *self.doors)))
+
+    @property
+    def doors(self) -> dict[Address, Address]:
+        """The addresses at which the cluster's processes answer on the listed hosts, each with its seed."""
+        port = door_port(self._cluster)
+        hosts = (lookup for seed, lookup in self._lookups.items() if has_door(seed))
+        return {address._replace(port=port): address for lookup in hosts for address in lookup.addresses}
 
     @property
     def pending(self) -> tuple[str, ...]:

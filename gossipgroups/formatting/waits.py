@@ -29,6 +29,11 @@ def describe_nodes(nodes: Iterable[NodeOnHost]) -> str:
 
 def describe_cause(votes: Votes) -> str:
     """Return why jobs wait."""
+    if votes.occupied_seeds:
+        hosts = _abridge(list(votes.occupied_seeds), "host")
+        return (
+            f"it has met no running worker, and a process on these listed hosts does not answer it: {hosts}"
+        )
     if votes.silent_seeds:
         share = "some" if votes.has_most_seeds else "half or more"
         hosts = _abridge(list(votes.silent_seeds), "host")
@@ -72,6 +77,12 @@ def describe_remedy(votes: Votes) -> str:
 
 
 def _remedy_for_silent_seeds(votes: Votes) -> str:
+    if votes.occupied_seeds:
+        return (
+            "That process may be running the jobs with another key, or be frozen. Otherwise a firewall drops "
+            "UDP, or another program has the cluster's port. Run 'gossipgroups check' there. Once you are "
+            f"sure that no worker runs there, run {_forget_command(votes.occupied_seeds)}"
+        )
     if votes.has_most_seeds:
         return (
             "The jobs start once those hosts can no longer be running them, which takes 22 s with the "

@@ -49,8 +49,10 @@ class Votes(NamedTuple):
     """The absent workers whose jobs move without an operator."""
     silent_seeds: tuple[str, ...] = ()
     """The listed hosts for which a new node waits."""
+    occupied_seeds: tuple[str, ...] = ()
+    """Those of them that are within reach, and run a process that does not answer."""
     has_most_seeds: bool = False
-    """Whether those are so few that the wait ends by itself."""
+    """Whether the silent ones are so few that the wait ends by itself."""
     lacks_seed: bool = False
     """Whether a new node waits because no seed is running, although no listed host is silent."""
     doubt_timeout: float | None = None

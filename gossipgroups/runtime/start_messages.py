@@ -14,6 +14,7 @@ from gossipgroups.protocol.backoff import backoff
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.joining.status import StartStatus
 from gossipgroups.protocol.node import Node
+from gossipgroups.runtime.door import Door
 from gossipgroups.runtime.handle import NodeHandle, Settings
 from gossipgroups.runtime.seed_refresh import pending_seeds
 from gossipgroups.runtime.start_rules import Cause, Fail
@@ -25,7 +26,11 @@ FIRST_REMINDER, MAX_REMINDER = 60.0, 3600.0
 
 
 async def warn_while_waiting(
-    handle: NodeHandle, seeds: Seeds, found: trio.Event, get_node: Callable[[], Node | None]
+    handle: NodeHandle,
+    seeds: Seeds,
+    found: trio.Event,
+    get_node: Callable[[], Node | None],
+    get_door: Callable[[], Door | None],
 ) -> None:
     """Warn after `join_timeout`, and then with backoff, until a seed has sent the state."""
     began = trio.current_time()
@@ -42,9 +47,13 @@ async def warn_while_waiting(
             seconds=round(trio.current_time() - began),
             bound=handle.settings.bind.removesuffix(":0"),
             key=status.missing_key or None,
-            more=cluster_hint(seeds.describe(), handle.settings.cluster),
+            more=cluster_hint(seeds.describe(), handle.settings.cluster) + _advice_of(get_door()),
         )
         await trio.sleep(backoff(reminders, initial=FIRST_REMINDER, maximum=MAX_REMINDER))
+
+
+def _advice_of(door: Door | None) -> str:
+    return "" if door is None else door.advice
 
 
 def _reminder(settings: Settings, seeds: Seeds, status: StartStatus) -> str:
@@ -113,7 +122,7 @@ def warn_of_opening(
 
 
 def report_failure(
-    settings: Settings, seeds: Seeds, node: Node, bound: Address, failure: Fail
+    settings: Settings, seeds: Seeds, node: Node, bound: Address, door: Door | None, failure: Fail
 ) -> SeedsUnreachable:
     """Log the warnings that accompany a failed start, and return its error."""
     status = node.start_status
@@ -121,7 +130,9 @@ def report_failure(
         case Cause.NO_ANSWER:
             warn_of_pending(settings, seeds)
             _warn_of_lost_reply(settings, status)
-            return unreachable_error(settings, seeds, bound, node.seeds, has_replied=status.has_seed_cookie)
+            return unreachable_error(
+                settings, seeds, bound, node.seeds, door=door, has_replied=status.has_seed_cookie
+            )
         case Cause.MISSING_KEY:
             return SeedsUnreachable(seeds.describe(), settings.join_timeout, key=status.missing_key)
         case Cause.LARGE_DATAGRAMS_LOST:
@@ -173,12 +184,13 @@ def unreachable_error(
     bound: Address,
     addresses: Iterable[Address],
     *,
+    door: Door | None = None,
     has_replied: bool = False,
 ) -> SeedsUnreachable:
     """Build a `SeedsUnreachable` error, with a hint if the socket cannot reach other machines."""
     is_confined = is_loopback(bound.host) and _any_remote(addresses)
     names = seeds.describe()
-    hint = cluster_hint(names, settings.cluster)
+    hint = cluster_hint(names, settings.cluster) + _advice_of(door)
     return SeedsUnreachable(
         names, settings.join_timeout, str(bound) if is_confined else "", hint=hint, has_replied=has_replied
     )

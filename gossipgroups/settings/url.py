@@ -361,7 +361,7 @@ def shown_cluster(cluster: str) -> str:
 def cluster_hint(seeds: tuple[str, ...], cluster: str) -> str:
     """Return advice to append to a failure to join, if the only seed may be a misplaced cluster name."""
     match = re.fullmatch(rf"([\w-]+):{DEFAULT_PORT}", ",".join(seeds))
-    if match is None or cluster != "default" or _is_loopback(match[1]):
+    if match is None or cluster != "default" or is_loopback_name(match[1]):
         return ""
     return f"; if {match[1]!r} is the cluster name rather than a host, write gossip:///{match[1]}"
 
@@ -458,12 +458,13 @@ def default_bind(seeds: tuple[str, ...] | None) -> str:
     endpoints = [parse_endpoint(seed, default_port=DEFAULT_PORT) for seed in seeds or ()]
     hosts = [host for host, _ in endpoints]
     ipv6 = bool(hosts) and all(":" in host for host in hosts)
-    if all(map(_is_loopback, hosts)):
+    if all(map(is_loopback_name, hosts)):
         return "[::1]:0" if ipv6 else "127.0.0.1:0"
     return "[::]:0" if ipv6 else "0.0.0.0:0"
 
 
-def _is_loopback(host: str) -> bool:
+def is_loopback_name(host: str) -> bool:
+    """Return whether a host is written as a loopback address or as localhost."""
     try:
         return ipaddress.ip_address(host).is_loopback
     except ValueError:

@@ -2,11 +2,14 @@
 
 An *alias* is a seed address that leads to a node that advertises another, for example behind a forwarded
 port. The node that last replied there counts as that seed.
+
+A listed host usually has two addresses, its *twins*: the default port for a daemon, and a *door* for the
+cluster's own processes (`discovery/doors.py`). A node at either of them stands for the host.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.ids import WILDCARD_ID, Address, NodeId
@@ -35,6 +38,14 @@ class SeedList:
         """The address that this node advertises."""
         self._own_addresses = {own}
         """Addresses that appear to loop back to this node."""
+        self._listed: tuple[Address, ...] = ()
+        self.siblings: tuple[Address, ...] = ()
+        """The cluster's earlier processes on this listed host. They are seeds too, until the founding."""
+        self._doors: Mapping[Address, Address] = {}
+        self._twins: dict[Address, Address] = {}
+        self._held_doors: tuple[Address, ...] = ()
+        self._daemons: set[Address] = set()
+        """The seeds with a door at which a node has been live."""
         self.unresolved: tuple[str, ...] = ()
         """The names that have no address yet, because no name server has answered."""
         self.closed_at: dict[Address, float] = {}
@@ -47,19 +58,39 @@ class SeedList:
         """The node that last replied at each seed address."""
         self._live_seeds: dict[Address, NodeId] = {}
         """The live node last seen at each seed address, which saves searching the live set."""
+        self._alive_at: tuple[int | None, dict[Address, NodeId]] = None, {}
+        """A digest of the replica, and the unsuspected nodes by address at that digest."""
 
     def replace(self, addresses: tuple[Address, ...]) -> bool:
         """Use these seeds from now on, and return whether any is new."""
         names_no_other_node = self._own_addresses.issuperset(addresses)
         if self._start.is_starting and names_no_other_node:
             # A registry may briefly list nobody, or only its caller, which would look like a cold start.
-            addresses = tuple(dict.fromkeys(self.addresses + addresses))
+            addresses = tuple(dict.fromkeys(self._listed + addresses))
+        self._listed, addresses = addresses, tuple(dict.fromkeys(addresses + self.siblings))
         has_new = not set(addresses).issubset(self.addresses)
         self.addresses, self.in_order = addresses, sorted(addresses)
         self.closed_at = {seed: self.closed_at[seed] for seed in addresses if seed in self.closed_at}
+        self._daemons &= set(addresses)
         self._live_seeds = {}
         self._replied = {seed: self._replied[seed] for seed in addresses if seed in self._replied}
         return has_new
+
+    def drop_siblings(self) -> None:
+        """Stop treating the siblings as seeds."""
+        if self.siblings:
+            self.siblings = ()
+            self.replace(self._listed)
+
+    def use_doors(self, doors: Mapping[Address, Address]) -> None:
+        """Set which seeds are doors. Each maps to its twin."""
+        self._doors = doors
+        self._twins = {**doors, **{twin: door for door, twin in doors.items()}}
+
+    def hold_doors(self, doors: tuple[Address, ...]) -> None:
+        """Set which doors lead to this node."""
+        self._own_addresses = self._own_addresses.difference(self._held_doors).union(doors)
+        self._held_doors = doors
 
     def address_changed(self, own: Address) -> None:
         """Record this node's new address."""
@@ -100,8 +131,9 @@ class SeedList:
 
     @property
     def others(self) -> list[Address]:
-        """The seeds that are not this node itself."""
-        return [seed for seed in self.addresses if seed not in self._own_addresses]
+        """The seeds that are neither this node itself nor its twin."""
+        own = self._own_addresses
+        return [seed for seed in self.addresses if seed not in own and self._twins.get(seed) not in own]
 
     @property
     def usable(self) -> list[Address]:
@@ -133,22 +165,47 @@ class SeedList:
 
     def missing_hosts(self) -> list[str]:
         """Return the hosts on which no seed is this node or has been found."""
-        return [
-            host
-            for host, seeds in self.by_host().items()
-            if self._own_addresses.isdisjoint(seeds) and not any(map(self.is_found, seeds))
-        ]
+        return [host for host, seeds in self.by_host().items() if not any(map(self._has_node, seeds))]
 
-    def to_contact(self) -> list[Address]:
+    @property
+    def misses_daemon(self) -> bool:
+        """Whether a node has gone from a default port. Its successor may not look for the doors."""
+        return not all(map(self.is_found, self._daemons))
+
+    def ports_in_use(self) -> set[int]:
+        """Return the ports at which this view has seeds. Others may be filtered, or another cluster's."""
+        return {seed.port for seed in self.addresses if self._has_node(seed)}
+
+    def to_contact(self, *, looks_for_daemons: bool) -> list[Address]:
         """Return the seeds that the next round should ping.
 
         They include an alias of a live node, because it may lead to a new node at any time. They also include
         an address that appears to loop back, because an attacker may have reflected the ping.
         """
-        seeds = [seed for seed in self.addresses if seed != self.own_address]
-        if not self._start.has_joined:
+        seeds = [seed for seed in self.addresses if seed != self.own_address and seed not in self._held_doors]
+        if self._doors:  # a host reports only one closed port per second
+            ports = self.ports_in_use()
+            seeds.sort(key=lambda seed: seed.port not in ports)
+        if self.is_joining:
             return seeds  # the reply of a live seed may have been lost
-        return [seed for seed in seeds if not self._is_live(seed)]
+        missing = (seed for seed in seeds if not self._is_live(seed))
+        return [seed for seed in missing if not self._is_spare(seed, looks_for_daemons=looks_for_daemons)]
+
+    @property
+    def is_joining(self) -> bool:
+        """Whether this node has yet to join through a seed. A sole seed never does."""
+        return not self._start.has_joined and (self._start.is_starting or bool(self.others))
+
+    def _is_spare(self, seed: Address, *, looks_for_daemons: bool) -> bool:
+        """Return whether an address need not be pinged, because its host has been found."""
+        if (twin := self._twins.get(seed)) is None:
+            return False
+        if seed in self._doors:
+            return self._has_node(twin) or self.is_found(seed)
+        return self._has_node(twin) and not looks_for_daemons
+
+    def _has_node(self, seed: Address) -> bool:
+        return seed in self._own_addresses or self.is_found(seed)
 
     def is_found(self, seed: Address) -> bool:
         """Return whether an unsuspected node has replied at `seed`, or advertises that address."""
@@ -187,12 +244,15 @@ class SeedList:
         last = nodes.get(self._live_seeds.get(seed, WILDCARD_ID))
         if last is not None and last.status is Status.ALIVE and last.address == seed:
             return True
-        there = (node_id for node_id in self._live.ids if nodes[node_id].address == seed)
-        found = next((node_id for node_id in there if nodes[node_id].status is Status.ALIVE), None)
-        if found is None:
+        if self._alive_at[0] != self._replica.digest:
+            alive = (nodes[node_id] for node_id in self._live.ids if nodes[node_id].status is Status.ALIVE)
+            self._alive_at = self._replica.digest, {node.address: node.node_id for node in alive}
+        if (found := self._alive_at[1].get(seed)) is None:
             self._live_seeds.pop(seed, None)
             return False
         self._live_seeds[seed] = found
+        if seed in self._twins:
+            self._daemons.add(seed)
         return True
 
 

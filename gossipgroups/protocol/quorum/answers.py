@@ -16,8 +16,8 @@ from gossipgroups.protocol.quorum.standing import SeedHosts
 from gossipgroups.protocol.wire.codec import SECTION_CAPACITY, pack_section
 from gossipgroups.protocol.wire.messages import MAX_ENTRIES, Absent, Absentee, FoundingState, encode_time
 
-MAX_HOST_BYTES = 256
-"""The room for the names of hosts in a datagram. It holds at least 15 IPv4 addresses."""
+MAX_HOST_BYTES = 192
+"""The room for the names of hosts in a datagram. It holds at least 11 IPv4 addresses."""
 
 
 def empty_answer(after: bytes, config: Config) -> Absent:
@@ -39,18 +39,24 @@ def empty_answer(after: bytes, config: Config) -> Absent:
 
 
 def founding_state(founding: Founding, *, has_jobs: bool) -> FoundingState:
-    """Return the section that precedes a reply."""
+    """Return the section that precedes a reply or a question. Only a node with jobs waits."""
     awaited = founding.awaited if has_jobs else None
-    if awaited is None:
-        return FoundingState(int(founding.is_founded), is_waiting=0, is_minority=0, silent=[])
-    return FoundingState(0, 1, int(awaited.is_minority), pack_hosts(awaited.silent))
+    return FoundingState(
+        is_founded=int(founding.is_founded),
+        misses_sibling=int(founding.misses_sibling),
+        is_waiting=int(awaited is not None),
+        is_minority=int(awaited is not None and awaited.is_minority),
+        silent=[] if awaited is None else pack_hosts(awaited.silent),
+        occupied=[] if awaited is None else pack_hosts(awaited.occupied),
+    )
 
 
 def awaited_in(state: FoundingState) -> SeedHosts | None:
     """Return the hosts that the sender of this section waits for, if it does."""
     if not state.is_waiting:
         return None
-    return SeedHosts(tuple(map(decode_name, state.silent)), bool(state.is_minority))
+    silent, occupied = (tuple(map(decode_name, hosts)) for hosts in (state.silent, state.occupied))
+    return SeedHosts(silent, occupied, bool(state.is_minority))
 
 
 def pack_hosts(hosts: Iterable[str]) -> list[bytes]:

@@ -3,6 +3,9 @@
 A host *answers* if it has a node in this view, is *empty* if it reports its ports as closed, and is otherwise
 *silent*. The node's own host counts once, under however many addresses it is listed. Addresses of the other
 IP version do not count, because they would count each host of a dual-stack name twice.
+
+A silent host is *occupied* if it is known to be within reach, and to run a process that does not answer. That
+process has another key or is frozen, and may be running the jobs however many hosts answer.
 """
 
 from __future__ import annotations
@@ -10,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Set as AbstractSet
 from typing import NamedTuple
 
+from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.joining.seeds import SeedList
 from gossipgroups.protocol.state import State
 
@@ -25,23 +29,50 @@ class Census(NamedTuple):
     """The empty hosts that have reported their ports as closed."""
     silent: tuple[str, ...] = ()
     """They include the names for which no name server has answered."""
+    occupied: tuple[str, ...] = ()
+    """Those of the silent hosts that are occupied."""
 
     @property
     def has_majority(self) -> bool:
-        """Whether fewer than half of the hosts are silent."""
-        return not self.silent or 2 * len(self.silent) < self.hosts
+        """Whether fewer than half of the hosts are silent, and none is occupied."""
+        return not (self.silent and 2 * len(self.silent) >= self.hosts) and not self.occupied
 
 
-def take_census(seeds: SeedList, state: State, vacated: AbstractSet[str], now: float) -> Census:
-    """Count the listed hosts. Those that are `vacated` count as empty, unless they answer."""
-    hosts = seeds.by_host()
-    missing = seeds.missing_hosts()
-    if missing:  # only then does it visit every node
-        live = state.live
-        unheard = live.suspects - live.busy
-        heard = {state.replica.nodes[node_id].address.host for node_id in live.ids if node_id not in unheard}
-        missing = [host for host in missing if host not in heard]
-    closed = {seed for seed, reported_at in seeds.closed_at.items() if now <= reported_at + CLOSED_FOR}
-    empty = {host for host in missing if closed.issuperset(hosts[host])}
-    silent = {*missing, *seeds.unresolved} - empty - vacated
-    return Census(len(hosts) + len(seeds.unresolved), tuple(sorted(empty)), tuple(sorted(silent)))
+def take_census(
+    seeds: SeedList, state: State, now: float, *, vacated: AbstractSet[str], occupied: AbstractSet[str]
+) -> Census:
+    """Count the listed hosts. `vacated` and `occupied` are those of which the node knows more."""
+    hosts, closed, ports = seeds.by_host(), _closed_seeds(seeds, now), seeds.ports_in_use()
+    empty, silent, in_reach = set[str](), {*seeds.unresolved, *occupied}, set(occupied)
+    for host in _hosts_without_node(seeds, state):
+        if closed.issuperset([seed for seed in hosts[host] if seed.port in ports] or hosts[host]):
+            empty.add(host)
+        else:
+            silent.add(host)
+            if not closed.isdisjoint(hosts[host]):
+                in_reach.add(host)
+    return Census(
+        hosts=len(hosts) + len(seeds.unresolved),
+        closed=tuple(sorted(empty)),
+        silent=tuple(sorted(silent - vacated)),
+        occupied=tuple(sorted(in_reach - vacated)),
+    )
+
+
+def has_unmet_sibling(seeds: SeedList, state: State, now: float) -> bool:
+    """Return whether a process on this host may be running, although this node has no register of it."""
+    running = set(seeds.siblings) - _closed_seeds(seeds, now)
+    return bool(running) and not running <= {node.address for node in state.replica.nodes.values()}
+
+
+def _closed_seeds(seeds: SeedList, now: float) -> set[Address]:
+    return {seed for seed, reported_at in seeds.closed_at.items() if now <= reported_at + CLOSED_FOR}
+
+
+def _hosts_without_node(seeds: SeedList, state: State) -> list[str]:
+    if not (missing := seeds.missing_hosts()):
+        return []  # which saves visiting every node
+    live = state.live
+    unheard = live.suspects - live.busy
+    heard = {state.replica.nodes[node_id].address.host for node_id in live.ids if node_id not in unheard}
+    return [host for host in missing if host not in heard]

@@ -8,8 +8,12 @@ It is founded as soon as a founded peer says so (`inquiries.py`). Otherwise it c
 | none | `time_to_be_found` | members on unlisted hosts find the seeds in that time |
 | fewer than half | its hold time | an owner that is cut off ends its runs in that time |
 | half or more | `Config.doubt_timeout` | they may be running the jobs |
+| an occupied one | `Config.doubt_timeout` | no partition makes its process end its runs |
 
 The first two waits begin only once a seed is in its view, because nobody could find it otherwise.
+
+A host is occupied too while a process there has not met one of its siblings (`runtime/door.py`), for at most
+`Config.busy_timeout`. That process tells its peers.
 
 Once it has had a job, the other quorum rules keep its knowledge current, so the founding is final. Until then
 it stays founded only while it counts a majority. It checks that whenever the answer matters.
@@ -21,9 +25,10 @@ from collections.abc import Iterable
 from math import inf
 
 from gossipgroups.config import Config
+from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.joining.seed_rounds import time_to_be_found
 from gossipgroups.protocol.joining.seeds import SeedList
-from gossipgroups.protocol.quorum.census import Census, take_census
+from gossipgroups.protocol.quorum.census import Census, has_unmet_sibling, take_census
 from gossipgroups.protocol.quorum.hold_time import hold_time_of
 from gossipgroups.protocol.quorum.standing import SeedHosts
 from gossipgroups.protocol.state import State
@@ -41,6 +46,8 @@ class Founding:
         """The hosts that it waits for, once the wait has outlasted that of an ordinary start."""
         self.census = Census()
         """The latest count. A peer's word clears it."""
+        self.misses_sibling = False
+        """Whether a sibling has stayed unmet for longer than an ordinary start takes."""
         self.deadline = inf
         """When `step` must be called."""
         self.seeds = seeds
@@ -50,6 +57,7 @@ class Founding:
         self._has_had_job = False
         self._vacated: set[str] = set()
         """The listed hosts that are known to run no node, although they may be silent."""
+        self._peers_missing_siblings: set[NodeId] = set()
         self._waiting_since = self._all_since = self._most_since = inf
 
     def begin(self, *, has_list: bool, needs_seed: bool) -> None:
@@ -72,6 +80,13 @@ class Founding:
         self.census = Census()
         self._found()
 
+    def on_peer_state(self, node_id: NodeId, *, misses_sibling: bool) -> None:
+        """Record what a peer says of its own host."""
+        if misses_sibling and node_id in self._state.live:
+            self._peers_missing_siblings.add(node_id)
+        else:
+            self._peers_missing_siblings.discard(node_id)
+
     def vacate(self, hosts: Iterable[str]) -> None:
         """Count these hosts as empty, because their last nodes have exited, or an operator says so."""
         self._vacated |= {*self.seeds.by_host(), *self.seeds.unresolved}.intersection(hosts)
@@ -87,7 +102,8 @@ class Founding:
         if self.is_founded and (self._has_had_job or not self._has_list):
             return
         if self._has_list:
-            self.census = take_census(self.seeds, self._state, self._vacated, now)
+            occupied = self._hosts_with_unmet_siblings(now)
+            self.census = take_census(self.seeds, self._state, now, vacated=self._vacated, occupied=occupied)
         if self.is_founded and self.census.has_majority:
             return
         founded_at = self._follow_census(now)
@@ -98,6 +114,16 @@ class Founding:
         self.is_founded = False
         self.awaited = self._describe_wait() if waited >= time_to_be_found(self._config) else None
         self.deadline = min(founded_at, now + min(max(waited / 4, FIRST_POLL * period), period))
+
+    def _hosts_with_unmet_siblings(self, now: float) -> set[str]:
+        state, waited = self._state, now - self._waiting_since
+        if waited >= self._config.busy_timeout:
+            self.seeds.drop_siblings()  # their peers would have given them up by now
+        self._peers_missing_siblings = set(filter(state.live.__contains__, self._peers_missing_siblings))
+        hosts = {state.replica.nodes[node_id].address.host for node_id in self._peers_missing_siblings}
+        is_unmet = has_unmet_sibling(self.seeds, state, now)
+        self.misses_sibling = is_unmet and waited >= time_to_be_found(self._config) / 4
+        return hosts | {state.own.address.host} if is_unmet else hosts
 
     def _follow_census(self, now: float) -> float:
         """Start or reset the three waits, and return when the first of them ends."""
@@ -121,7 +147,9 @@ class Founding:
     def _describe_wait(self) -> SeedHosts | None:
         if self._all_since < inf:
             return None
-        return SeedHosts(self.census.silent, is_minority=self._most_since < inf)
+        return SeedHosts(self.census.silent, self.census.occupied, is_minority=self._most_since < inf)
 
     def _found(self) -> None:
         self.is_founded, self.awaited, self.deadline = True, None, inf
+        self.misses_sibling = False
+        self.seeds.drop_siblings()

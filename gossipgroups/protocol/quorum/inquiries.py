@@ -25,6 +25,7 @@ from math import inf
 from gossipgroups.config import Config
 from gossipgroups.protocol.ids import NodeId, Peer
 from gossipgroups.protocol.quorum.absent import AbsentNode, unpack_tags
+from gossipgroups.protocol.quorum.answers import founding_state
 from gossipgroups.protocol.quorum.electorate import Electorate
 from gossipgroups.protocol.quorum.exits import MAX_WATCHES, Exits
 from gossipgroups.protocol.quorum.founding import Founding
@@ -85,6 +86,7 @@ class Inquiries:
         self._new_until = inf
         self._recheck_at = -inf
         self._rechecks = 0
+        self._has_told_of_sibling = False
 
     @property
     def is_informed(self) -> bool:
@@ -102,6 +104,9 @@ class Inquiries:
 
     def step(self, has_majority: bool, now: float) -> None:
         """Send the questions that are due."""
+        if self._founding.misses_sibling != self._has_told_of_sibling:
+            self._has_told_of_sibling = self._founding.misses_sibling
+            self._asked.clear()  # each question carries that flag
         seeds = self._healthy_seeds()
         for node_id in (*seeds, *self._healthy_workers()) if self.is_new(now) else seeds:
             if node_id not in self._asked:
@@ -129,7 +134,7 @@ class Inquiries:
 
     def _healthy_seeds(self) -> list[NodeId]:
         advertised = chain.from_iterable(map(self._electorate.peers.hosts.nodes_at, self._seeds.in_order))
-        seeds = filter(self._can_answer, chain(advertised, self._seeds.repliers))
+        seeds = filter(self._can_answer, chain(self._seeds.repliers, advertised))
         return list(dict.fromkeys(islice(seeds, MAX_SEEDS)))
 
     def _healthy_workers(self) -> list[NodeId]:
@@ -147,7 +152,11 @@ class Inquiries:
             elif now >= question.send_at:
                 question.send_at = now + max(self._ack_timeout(), MIN_RETRY_PERIODS * self._period)
                 section = AskAbsent(question.after, has_jobs=int(bool(self._workers.groups)), exited=[])
-                self._outbox.add(self._state.replica.nodes[node_id].peer, pack_section(section))
+                sections = [
+                    pack_section(founding_state(self._founding, has_jobs=False)),
+                    pack_section(section),
+                ]
+                self._outbox.add_together(self._state.replica.nodes[node_id].peer, sections)
 
     def forget(self, node_id: NodeId) -> None:
         """Drop a node that is no longer live."""

@@ -15,7 +15,7 @@ from gossipgroups.protocol.quorum.standing import QuorumReport, Standing
 from gossipgroups.protocol.quorum.witness import Witness
 from gossipgroups.protocol.swim.connections import Attempt
 from gossipgroups.protocol.wire.codec import pack_section
-from gossipgroups.protocol.wire.messages import Absent, AskAbsent, ForgetHosts
+from gossipgroups.protocol.wire.messages import Absent, AskAbsent, ForgetHosts, FoundingState
 from gossipgroups.protocol.wire.outbox import Outbox
 
 _UNRESTRICTED, _UNFOUNDED, _NO_REPORT = Standing(), Standing(may_start=False), QuorumReport()
@@ -62,9 +62,10 @@ class QuorumRole:
 
     def _count_hosts(self, now: float) -> None:
         founding = self._founding
-        before = founding.is_founded, founding.awaited
+        before = founding.is_founded, founding.awaited, founding.misses_sibling
         founding.step(now)
-        if self.witness is not None and (founding.is_founded, founding.awaited) != before:
+        after = founding.is_founded, founding.awaited, founding.misses_sibling
+        if self.witness is not None and after != before:
             self.witness.on_founding_change()
 
     def set_groups(self, groups: frozenset[str], now: float) -> None:
@@ -101,6 +102,10 @@ class QuorumRole:
             witness.forget(question.exited, now)
             answer = witness.answer(question.after, len(state), now)
         self._outbox.add_together(peer, [state, pack_section(answer)])
+
+    def on_founding_state(self, peer: Peer, section: FoundingState) -> None:
+        """Handle what a peer says of its own host."""
+        self._founding.on_peer_state(peer.node_id, misses_sibling=bool(section.misses_sibling))
 
     def on_forget_hosts(self, peer: Peer, section: ForgetHosts) -> None:
         """Take an operator's word that listed hosts are down, once the command's address is validated."""

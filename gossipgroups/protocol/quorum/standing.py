@@ -71,6 +71,8 @@ class SeedHosts(NamedTuple):
 
     silent: tuple[str, ...]
     """It is empty if all hosts are within reach, but no seed is running."""
+    occupied: tuple[str, ...]
+    """Those of them that are within reach, and run a process that does not answer."""
     is_minority: bool
     """Whether they are so few that the wait ends by itself."""
 
@@ -79,6 +81,7 @@ class SeedHosts(NamedTuple):
         return votes._replace(
             is_waiting=True,
             silent_seeds=self.silent,
+            occupied_seeds=self.occupied,
             has_most_seeds=self.is_minority,
             lacks_seed=not self.silent,
         )

@@ -155,7 +155,7 @@ class Witness:
         self._deadline = -inf
 
     def on_founding_change(self) -> None:
-        """Handle a change of `Founding.is_founded` or `Founding.awaited`."""
+        """Handle a change in the founding."""
         self._deadline = -inf
 
     def forget(self, node_ids: list[NodeId], now: float) -> None:

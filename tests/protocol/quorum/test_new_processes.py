@@ -8,7 +8,6 @@ import trio
 
 from gossipgroups import run_in_one
 from gossipgroups.protocol.quorum import witness
-from gossipgroups.protocol.quorum.silent_seeds import SEED_WAIT
 from sims.overlaps.fleet import SINGLE, UNITS, named, play
 
 pytestmark = pytest.mark.long

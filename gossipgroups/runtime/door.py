@@ -1,0 +1,159 @@
+"""Holds the cluster's door (`discovery/doors.py`), if the seeds name this host and no other process holds it.
+
+The door is a second socket, which the node never advertises. To a newcomer, it is an alias of that node
+(`protocol/joining/seeds.py`). Every node with an ephemeral port competes for it.
+
+A busy process answers at neither of its ports, and its peers may all have stopped. The processes of a listed
+host, the *siblings*, therefore also find each other through the per-user directory.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from ipaddress import ip_address
+
+import trio
+
+from gossipgroups.discovery.doors import door_port
+from gossipgroups.discovery.seeds import NamedSeeds
+from gossipgroups.protocol.ids import Address
+from gossipgroups.protocol.node import Node
+from gossipgroups.runtime.handle import Settings
+from gossipgroups.settings.url import parse_endpoint
+from gossipgroups.transport.network import Network
+from gossipgroups.transport.udp.advertise import has_address, is_loopback
+from gossipgroups.transport.udp.interface import Datagrams
+
+MAX_NAME_CHARACTERS = 50
+"""The part of the cluster's name that a sibling's entry has, so that the entry's name is valid too."""
+
+
+class Door:
+    """One node's claim to the door. `bound` is the address of its own socket."""
+
+    def __init__(
+        self, settings: Settings, seeds: NamedSeeds, network: Network, node: Node, bound: Address
+    ) -> None:
+        self._seeds = seeds
+        self._network = network
+        self._node = node
+        self._bound = bound
+        self._port = door_port(settings.cluster)
+        _, bind_port = parse_endpoint(settings.bind, default_port=0)
+        self._may_hold = bind_port == 0 and settings.advertise is None
+        self._doors: Mapping[Address, Address] = {}
+        self._own: tuple[Address, ...] = ()
+        """Those of `_doors` that are on this host."""
+        self._socket: Datagrams | None = None
+        self._strangers: set[Address] = set()
+        """The senders of this turn's datagrams to the door, unless they are members."""
+        self._wait = trio.CancelScope()
+        self._live_version = -1
+        # Under a name of its own, or a program without seeds would join through it.
+        self._siblings = network.directory(f"door {self._port} {settings.cluster[:MAX_NAME_CHARACTERS]}")
+
+    @property
+    def advice(self) -> str:
+        """Why this process cannot be the first, to append to the message of a start that finds no seed."""
+        if not (self._may_hold and self._doors) or self._socket is not None:
+            return ""
+        if self._own:
+            return f"; a process that does not answer has UDP port {self._port} here"
+        return (
+            "; no seed is an address of this machine, so this process cannot be the first. On a listed host "
+            "behind NAT, as in a container, set bind and advertise"
+        )
+
+    async def open(self) -> None:
+        """Take the door if it is free, and tell the node of its siblings."""
+        self.follow_seeds()
+        await self._take()
+        if self._own:
+            own = self._node.state.own.address
+            await self._siblings.announce(
+                own, self._node.node_id
+            )  # first, so that one of two finds the other
+            self._node.meet_siblings(
+                tuple(one for one in await self._siblings.addresses() if one.host == own.host)
+            )
+
+    async def keep(self, receive: Callable[[Door, Datagrams], None]) -> None:
+        """Pass on what arrives at the door, and take the door over when its holder has gone."""
+        config = self._node.config
+        while self._may_hold:
+            with trio.CancelScope() as self._wait, suppress(trio.ClosedResourceError):
+                await self._take()
+                while (socket := self._socket) is not None:
+                    await socket.readable()
+                    receive(self, socket)
+                if not self._own:
+                    await trio.sleep_forever()
+                # `on_turn` notices the exit of a member sooner.
+                await trio.sleep(config.seed_interval if self._node.joined else config.join_retry)
+
+    async def close(self) -> None:
+        """Give the door up, and end the announcement to the siblings."""
+        self.give_up()
+        await self._siblings.withdraw()
+
+    def give_up(self) -> None:
+        """Release the door for good. Do so before the leave, upon which the others try to take it."""
+        self._may_hold = False
+        self._release()
+
+    def follow_seeds(self) -> None:
+        """Notice that the seeds have begun or ceased to name this host."""
+        if (doors := self._seeds.doors) == self._doors:
+            return
+        known, self._doors = self._doors, doors
+        self._node.use_doors(doors)
+        own = tuple(
+            door for door in sorted(doors) if (door in self._own if door in known else self._is_here(door))
+        )
+        if own != self._own:
+            self._own = own
+            self._release()
+
+    def on_turn(self) -> None:
+        """Try again if a node has come or gone."""
+        if self._own and self._socket is None and self._live_version != self._node.state.live.version:
+            self._live_version = self._node.state.live.version
+            self._wait.cancel()
+
+    @contextmanager
+    def answering(self, senders: Iterable[Address]) -> Iterator[None]:
+        """Answer these addresses from the door, as a NAT requires, unless they are those of members."""
+        state = self._node.state
+        self._strangers = set(senders) - {state.replica.nodes[node_id].address for node_id in state.live.ids}
+        try:
+            yield
+        finally:
+            self._strangers = set()
+
+    def socket_for(self, address: Address) -> Datagrams | None:
+        """Return the door's socket if a datagram to this address must come from it.
+
+        That includes the other doors. Two holders then look for each other with the same pair of ports, which
+        a stateful firewall admits. Otherwise one that rejects would make every host look empty to the others.
+        """
+        return self._socket if address in self._doors or address in self._strangers else None
+
+    async def _take(self) -> None:
+        if self._may_hold and self._own and self._socket is None:
+            with suppress(OSError):
+                self._socket = await self._network.bind(self._bound._replace(port=self._port))
+                self._node.hold_doors(self._own)
+
+    def _release(self) -> None:
+        if self._socket is not None:
+            self._socket.close()
+            self._socket = None
+            self._node.hold_doors(())
+        self._wait.cancel()
+
+    def _is_here(self, door: Address) -> bool:
+        if not ip_address(self._bound.host).is_unspecified:
+            return door.host == self._bound.host
+        is_same_family = (":" in door.host) == (":" in self._bound.host)
+        return is_same_family and (is_loopback(door.host) or has_address(door.host))
