@@ -18,7 +18,7 @@ from gossipgroups.protocol.wire.codec import pack_section
 from gossipgroups.protocol.wire.messages import Absent, AskAbsent, ForgetHosts, FoundingState
 from gossipgroups.protocol.wire.outbox import Outbox
 
-_UNRESTRICTED, _UNFOUNDED, _NO_REPORT = Standing(), Standing(may_start=False), QuorumReport()
+_UNRESTRICTED, _UNFOUNDED, _NO_REPORT = Standing(), Standing(is_founded=False), QuorumReport()
 
 
 class QuorumRole:

@@ -21,6 +21,8 @@ class Standing(NamedTuple):
     """Whether it has a lease. Without one, it must cancel its runs."""
     may_start: bool = True
     """Whether it may start the shards that none of the `holders` can be running."""
+    is_founded: bool = True
+    """Whether it knows the other workers. Otherwise it claims only beside a peer that has claimed before."""
     awaits_seeds: bool = False
     """Whether it may start nothing until listed hosts answer, or can no longer be running its jobs."""
     may_be_cut_off: bool = False

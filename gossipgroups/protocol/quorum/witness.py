@@ -210,6 +210,7 @@ class Witness:
         standing = Standing(
             may_keep=has_lease,
             may_start=has_lease and is_informed and (tally.has_majority or is_settled_tie),
+            is_founded=founding.is_founded,
             awaits_seeds=founding.awaited is not None,
             may_be_cut_off=not lone_count.has_majority,
             holders=claims,
