@@ -51,7 +51,7 @@ async def forget(names: Sequence[str], connection: Connection, selector: str | N
     }
     silent = [registers[node_id] for node_id in lists.unfinished]
     seeds = {host for awaited in lists.awaited.values() if awaited for host in awaited.silent}
-    hosts_by_name = {name: await _choose_hosts(name, seeds) for name in names}
+    hosts_by_name = {name: await choose_hosts(name, seeds) for name in names}
     hosts = sorted(set[str]().union(*hosts_by_name.values()))
     node_names = [name for name in names if not hosts_by_name[name]]
     node_names += [node.node_id.hex() for node in absent.values() if node.address.host in hosts]
@@ -90,7 +90,7 @@ def _choose_connection(connection: Connection, selector: str | None) -> Connecti
     return through(source, connection) if isinstance(source, LocalNode) else source.connection
 
 
-async def _choose_hosts(name: str, seeds: set[str]) -> set[str]:
+async def choose_hosts(name: str, seeds: set[str]) -> set[str]:
     """Return the silent listed hosts that a name, or an address with or without a port, stands for."""
     with suppress(GossipError):  # the names of nodes need not be those of hosts
         host, port = parse_endpoint(name, default_port=DEFAULT_PORT)

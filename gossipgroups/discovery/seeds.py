@@ -157,12 +157,12 @@ class NamedSeeds:
 
     @property
     def known(self) -> tuple[Address, ...]:
-        """The latest addresses of all seeds, in the order of the seeds, and then their doors."""
+        """The latest addresses of all seeds, in the order of the seeds."""
         addresses = [address for lookup in self._lookups.values() for address in lookup.addresses]
         if self._own is not None and self.is_directory:
             own_address, _ = self._own
             addresses.append(own_address)  # a node that is its own seed may start a cluster
-        return tuple(dict.fromkeys((*addresses, *self.doors)))
+        return tuple(dict.fromkeys(addresses))
 
     @property
     def doors(self) -> dict[Address, Address]:

@@ -10,17 +10,19 @@ import trio
 
 import gossipgroups as gg
 from gossipgroups.cli.check.jobs import diagnose_jobs
-from gossipgroups.cli.forget import choose_nodes
+from gossipgroups.cli.forget import choose_hosts, choose_nodes
 from gossipgroups.cli.query.remote import exchange
 from gossipgroups.cli.query.survey import Survey
 from gossipgroups.cli.query.votes import Witness
 from gossipgroups.formatting.waits import describe_wait
 from gossipgroups.protocol.ids import Address, Peer
 from gossipgroups.protocol.quorum.absent import AbsentNode
+from gossipgroups.protocol.quorum.standing import SeedHosts
 from gossipgroups.protocol.stats import Votes
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.wire.messages import MAX_EXITED
 from gossipgroups.protocol.wire.seal import make_seal
+from gossipgroups.testing import SimulatedNetwork
 from tests.support.commands import invoke
 from tests.support.job_fleet import fleet
 from tests.support.nodes import a_node, an_id
@@ -97,6 +99,51 @@ def test_local_discovery_needs_no_options():
             result = invoke("forget", name)
             assert (result.exit_code, reason in result.stderr) == (1, True), result.stderr
         assert len(one.nodes()) == 1
+
+
+async def test_a_survey_reads_and_forgets_the_silent_seeds_of_a_new_node(autojump_clock):
+    async def work(task_status):
+        async with gg.open_coordinator("new", seeds=list("abc")) as member:
+            await member.join_group("workers", create=True)
+            task_status.started(member.node)
+            await gg.run_in_one(member, "workers", trio.lowlevel.checkpoint)
+        finished.set()
+
+    async def ask(down):
+        seal = make_seal("default", None, os.urandom)
+        survey = Survey(seal, random.Random(len(down)), [Peer(node.node_id, node.address)], (), down)
+        with closing(await network.bind(Address("0.0.0.0", 0))) as datagrams, trio.fail_after(5):
+            await exchange(survey, datagrams, survey.ask, lambda: not survey.unfinished)
+        return survey.awaited[node.node_id]
+
+    finished = trio.Event()
+    with SimulatedNetwork(hosts=list("abc")) as network:
+        network.partition({"a"})
+        silent = network.address("b"), network.address("c")
+        async with trio.open_nursery() as nursery:
+            node = await nursery.start(lambda task_status: network.run("a", work, task_status))
+            await trio.sleep(30)
+            assert await network.run("a", ask, ()) == SeedHosts(silent, (), is_minority=False)
+            assert await network.run("a", ask, silent[:1]) == SeedHosts(silent[1:], (), is_minority=True)
+            assert await network.run("a", ask, silent) is None
+            with trio.fail_after(3):
+                await finished.wait()
+
+
+@pytest.mark.parametrize(
+    ("name", "hosts"),
+    [
+        ("192.0.2.1", {"192.0.2.1"}),
+        ("192.0.2.1:7946", {"192.0.2.1"}),
+        ("[2001:DB8:0::1]", {"2001:db8::1"}),
+        ("localhost", {"127.0.0.1"}),
+        ("db3", {"db3:7946"}),
+        ("192.0.2.2", set()),
+        ("not a host", set()),
+    ],
+)
+async def test_a_silent_seed_is_named_as_it_is_listed_or_by_its_address(name, hosts):
+    assert await choose_hosts(name, {"192.0.2.1", "2001:db8::1", "127.0.0.1", "db3:7946"}) == hosts
 
 
 @pytest.mark.extended

@@ -152,12 +152,14 @@ EXEMPT = {
         wire.messages.MAX_SECTIONS wire.messages.MAX_ENTRIES wire.messages.MAX_MESSAGE routing.MAX_DETAIL
         anti_entropy._MAX_REGISTER_OVERHEAD dissemination._MAX_SKIPPED gossip.MAX_TREE_RUMOURS
         server.MAX_COMMAND_BYTES socket.MAX_PATH_BYTES wire.messages.MAX_TAGS wire.messages.MAX_EXITED
+        answers.MAX_HOST_BYTES door.MAX_NAME_CHARACTERS
     """,
     "It bounds a delay or a pace": """
         delayed_updates.MAX_DEFERRED_BATCHES gate.MAX_HOLD gate.MAX_HOLD_ROUND_TRIPS schedule.MAX_BATCH_DELAY
         schedule.MAX_EARLIER_BATCHES polls.MAX_RETRY_FACTOR seed_rounds.MAX_JOIN_BACKOFF node.MAX_LAG
         connections.MAX_BACKOFF connectivity.MAX_SILENCE_FRACTION order.MAX_RATE routing.MAX_RETRY_DELAY
-        routing.MAX_REPEAT_DELAY joining.MAX_REMINDER runner.MAX_JOIN_EXTENSION lease.MAX_SILENT_SHARE
+        routing.MAX_REPEAT_DELAY start_messages.MAX_REMINDER runner.MAX_JOIN_EXTENSION
+        runner.MAX_DIRECTORY_WAIT lease.MAX_SILENT_SHARE
         congestion.INITIAL_WINDOW congestion.MAX_DELAY_SHARE congestion.MAX_ROUND_TRIP
         congestion.SMALLEST_WINDOW
     """,

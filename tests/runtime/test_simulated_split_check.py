@@ -21,7 +21,6 @@ def network(monkeypatch):
         pytest.fail("a simulated start used a real socket")
 
     monkeypatch.setattr(split_check, "query_all", refuse)
-    monkeypatch.setattr(split_check, "find_foreign_seed", refuse)
     return SimulatedNetwork(hosts=["alpha", "beta"])
 
 

@@ -74,6 +74,15 @@ def test_one_common_key_is_enough(url, old, new):
         assert len(coordinator.nodes()) == 2
 
 
+@pytest.mark.parametrize(
+    ("keys", "options", "warns"), [("a", {}, True), ("a", {"seeds": ()}, False), ("automatic", {}, False)]
+)
+def test_key_file_without_seeds_is_questioned(url, keys, options, warns, caplog):
+    with get_coordinator(url(keys), **options):
+        pass
+    assert ("has a key file but no seeds" in caplog.text) is warns
+
+
 def test_node_of_another_cluster_does_not_matter(url):
     with running(url("a", "gossip:///other?")), get_coordinator(url("b")) as coordinator:
         assert len(coordinator.nodes()) == 1
@@ -155,45 +164,27 @@ def elsewhere(url):
         yield seed
 
 
-@pytest.mark.parametrize("is_seed", [True, False], ids=["a seed", "start_alone"])
-def test_node_that_may_start_alone_is_refused_beside_a_seed_without_keys(url, is_seed):
-    own = f"127.0.0.1:{free_port()}"
-    with elsewhere(url("plain")) as old:
-        rest = f",{own}/shop?bind={own}" if is_seed else "/shop?start_alone=yes"
-        with pytest.raises(InvalidValue, match=f"the node at {old.node.address} .* runs without keys"):
-            get_coordinator(url("a", f"gossip://{old.node.address}{rest}")).start()
-
-
-def test_node_without_keys_or_a_local_socket_is_seen_through_the_directory(url):
-    old = get_coordinator(url("plain", "gossip:///shop?local_socket=0"))
-    with old, pytest.raises(InvalidValue, match="runs without keys"):
-        get_coordinator(url("automatic")).start()
-
-
 def test_node_that_needs_a_seed_fails_as_usual(url):
     with elsewhere(url("plain")) as old, pytest.raises(SeedsUnreachable):
         get_coordinator(url("a", f"gossip://{old.node.address}/shop?join_timeout=0.5")).start()
 
 
-@pytest.mark.parametrize(("keys", "cluster"), [("plain", "other"), ("b", "shop")])
-def test_ping_in_plaintext_neither_mistakes_nor_alarms_other_nodes(url, keys, cluster):
-    own = f"127.0.0.1:{free_port()}"
-    with (
-        elsewhere(url(keys, f"gossip:///{cluster}?")) as old,
-        get_coordinator(url("a", f"gossip://{old.node.address},{own}/shop?bind={own}")) as new,
-    ):
-        assert [node.stats()["refused"].get("not sealed", 0) for node in (old, new)] == [0, 0]
-
-
 @contextmanager
 def paused(url, caplog, name="new"):
-    """Start in the background until the log reports a pause. Yields a queue for the nodes seen when ready."""
+    """Start in the background until the log reports a pause. Yields a queue for the ready coordinator."""
     seen = queue.Queue()
-    with get_coordinator(url, name, on_ready=lambda ready: seen.put({node.name for node in ready.nodes()})):
+    with get_coordinator(url, name, on_ready=seen.put):
         wait_until(lambda: f"{name!r} has paused its start" in caplog.text, "no pause was logged")
         assert seen.empty()
         yield seen
     assert caplog.text.count(f"{name!r} has paused its start") == 1
+
+
+def wait_until_they_see(names, *queues):
+    for coordinator in (one.get(timeout=LIMIT) for one in queues):
+        wait_until(
+            lambda c=coordinator: {node.name for node in c.nodes()} == names, f"it has not met {names}"
+        )
 
 
 def test_workers_that_start_in_the_background_wait_for_the_old_one_to_stop(url, caplog, monkeypatch):
@@ -206,26 +197,13 @@ def test_workers_that_start_in_the_background_wait_for_the_old_one_to_stop(url, 
         with paused(new, caplog) as first, paused(new, caplog, "next") as second:
             assert first.empty()
             old.close()
-            assert first.get(timeout=LIMIT) == second.get(timeout=LIMIT) == {"new", "next"}
+            wait_until_they_see({"new", "next"}, first, second)
 
 
 def test_paused_start_joins_the_other_node_once_it_has_a_common_key(url, tmp_path, caplog):
     with running(url("a")), paused(new := url("b"), caplog) as first, paused(new, caplog, "next") as second:
         KeyFile(tmp_path / "b").write(KeyRing([KEYS["a"], KEYS["b"]]))
-        assert first.get(timeout=LIMIT) == second.get(timeout=LIMIT) == {"old", "new", "next"}
-
-
-def test_seeds_that_start_in_the_background_wait_for_a_seed_without_keys(url, caplog):
-    one, two = (f"127.0.0.1:{free_port()}" for _ in range(2))
-    with elsewhere(url("plain")) as old:
-        start = url("a", f"gossip://{old.node.address},{one},{two}/shop?")
-        with (
-            paused(f"{start}&bind={one}", caplog) as first,
-            paused(f"{start}&bind={two}", caplog, "next") as second,
-        ):
-            assert first.empty()
-            old.stop()
-            assert first.get(timeout=LIMIT) == second.get(timeout=LIMIT) == {"new", "next"}
+        wait_until_they_see({"old", "new", "next"}, first, second)
 
 
 @pytest.mark.parametrize(("keys", "advice"), [("automatic", "PrivateTmp"), ("a", "add the key here")])

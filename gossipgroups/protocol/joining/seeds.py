@@ -62,12 +62,14 @@ class SeedList:
         """A digest of the replica, and the unsuspected nodes by address at that digest."""
 
     def replace(self, addresses: tuple[Address, ...]) -> bool:
-        """Use these seeds from now on, and return whether any is new."""
-        names_no_other_node = self._own_addresses.issuperset(addresses)
+        """Use these seeds and their doors from now on, and return whether any is new."""
+        names_no_other_node = all(map(self._is_own_or_twin, addresses))
         if self._start.is_starting and names_no_other_node:
             # A registry may briefly list nobody, or only its caller, which would look like a cold start.
             addresses = tuple(dict.fromkeys(self._listed + addresses))
-        self._listed, addresses = addresses, tuple(dict.fromkeys(addresses + self.siblings))
+        self._listed = addresses
+        doors = (self._twins[seed] for seed in addresses if seed in self._twins)
+        addresses = tuple(dict.fromkeys((*addresses, *doors, *self.siblings)))
         has_new = not set(addresses).issubset(self.addresses)
         self.addresses, self.in_order = addresses, sorted(addresses)
         self.closed_at = {seed: self.closed_at[seed] for seed in addresses if seed in self.closed_at}
@@ -83,8 +85,8 @@ class SeedList:
             self.replace(self._listed)
 
     def use_doors(self, doors: Mapping[Address, Address]) -> None:
-        """Set which seeds are doors. Each maps to its twin."""
-        self._doors = doors
+        """Set the doors, each with its twin. Call `replace` afterwards, which may keep earlier seeds."""
+        doors = self._doors = {**self._doors, **doors} if self._start.is_starting else doors
         self._twins = {**doors, **{twin: door for door, twin in doors.items()}}
 
     def hold_doors(self, doors: tuple[Address, ...]) -> None:
@@ -132,8 +134,14 @@ class SeedList:
     @property
     def others(self) -> list[Address]:
         """The seeds that are neither this node itself nor its twin."""
-        own = self._own_addresses
-        return [seed for seed in self.addresses if seed not in own and self._twins.get(seed) not in own]
+        return [seed for seed in self.addresses if not self._is_own_or_twin(seed)]
+
+    @property
+    def has_missing(self) -> bool:
+        """Whether there is a seed at which, and at whose twin, no node has been found."""
+        return not all(
+            self._has_node(seed) or self._has_node(self._twins.get(seed, seed)) for seed in self.addresses
+        )
 
     @property
     def usable(self) -> list[Address]:
@@ -203,6 +211,9 @@ class SeedList:
         if seed in self._doors:
             return self._has_node(twin) or self.is_found(seed)
         return self._has_node(twin) and not looks_for_daemons
+
+    def _is_own_or_twin(self, seed: Address) -> bool:
+        return seed in self._own_addresses or self._twins.get(seed) in self._own_addresses
 
     def _has_node(self, seed: Address) -> bool:
         return seed in self._own_addresses or self.is_found(seed)

@@ -98,7 +98,9 @@ class Cluster:
 
 
 def warnings_in(caplog):
-    return [record.getMessage() for record in caplog.records if record.levelno >= logging.WARNING]
+    """Omit the warning of a lone founder, because many tests start only one of the listed hosts."""
+    lines = (record.getMessage() for record in caplog.records if record.levelno >= logging.WARNING)
+    return [line for line in lines if "report closed ports" not in line]
 
 
 async def idle(coordinator):

@@ -96,7 +96,7 @@ async def test_backoff_starts_again_after_a_run_of_a_minute(cluster, autojump_cl
         raise OSError
 
     starts = []
-    await cluster.start("a", partial(run, group_id="g", job=job), wait=140, config=SLOW, seeds=None)
+    await cluster.start("a", partial(run, group_id="g", job=job), wait=160, config=SLOW, seeds=None)
     intervals = [round(later - earlier) for earlier, later in pairwise(starts)]
     assert intervals[:5] == [1, 2, 59 + 4, 61 + 1, 2]
 

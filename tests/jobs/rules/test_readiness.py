@@ -5,6 +5,7 @@ import pytest
 from gossipgroups import Majority
 from gossipgroups.jobs.rules.claimant import Claimant, NodeConditions
 from gossipgroups.jobs.rules.job import Job
+from gossipgroups.protocol.quorum.standing import Standing
 from tests.jobs.rules.stepping import CANDIDATE, PROMISE_TIME, SHARDS, VOTED, holding, peer, suspect, voter
 
 SHARING = CANDIDATE._replace(has_share=True)
@@ -30,14 +31,22 @@ def test_replacement_is_not_ready_while_a_draining_node_runs_its_share():
     assert not is_ready(SHARDS, [peer(SHARDS, is_candidate=False, drain=1, running=0b1111)])
 
 
-@pytest.mark.parametrize(("found_by", "ready_at"), [(0.0, 1.0), (3.0, 3.0)])
-def test_node_is_not_ready_before_it_can_know_the_other_callers(found_by, ready_at):
+def test_node_is_not_ready_before_it_can_know_the_other_callers():
     claimant = Claimant(SHARDS, b"own", 1.0, 1, 0.0)
-    local = SHARING._replace(is_candidate=False, lacks_members=True, node=NodeConditions(found_by=found_by))
+    local = SHARING._replace(is_candidate=False, lacks_members=True)
     claimant.step([], local, 0.5)
-    assert (claimant.is_ready, claimant.deadline) == (False, ready_at)
-    claimant.step([], local, ready_at)
+    assert (claimant.is_ready, claimant.deadline) == (False, 1.0)
+    claimant.step([], local._replace(node=NodeConditions(standing=Standing(is_founded=False))), 1.0)
+    assert not claimant.is_ready
+    claimant.step([], local, 1.0)
     assert claimant.is_ready
+
+
+def test_node_that_waits_for_silent_seeds_is_ready_so_that_a_rollout_can_start_them():
+    claimant = Claimant(SHARDS, b"own", 1.0, 1, 0.0)
+    standing = Standing(may_start=False, is_founded=False, awaits_seeds=True)
+    claimant.step([], SHARING._replace(node=NodeConditions(standing=standing)), 3.0)
+    assert (claimant.is_ready, claimant.claim.claimed) == (True, 0)
 
 
 @pytest.mark.parametrize(("of", "quorum"), [(2, 2), (3, 2), (4, 3), (6, 4)])

@@ -9,9 +9,9 @@ from hypothesis import strategies as st
 from gossipgroups import Config
 from gossipgroups.protocol.ids import Address, NodeId
 from gossipgroups.protocol.quorum.absent import EVERY_GROUP, AbsentNode, pack_tags, tags_of
-from gossipgroups.protocol.quorum.answers import empty_answer, with_page
+from gossipgroups.protocol.quorum.answers import empty_answer, pack_hosts, with_page
 from gossipgroups.protocol.wire.codec import SECTION_CAPACITY, pack_payload, pack_section, unpack_payload
-from gossipgroups.protocol.wire.messages import MAX_EXITED, MAX_TAGS
+from gossipgroups.protocol.wire.messages import MAX_EXITED, MAX_TAGS, FoundingState
 
 NOW = 100.0
 times = st.integers(0, 100).map(float)
@@ -33,10 +33,14 @@ nodes = st.builds(
 @given(st.lists(nodes, max_size=12, unique_by=lambda node: node.node_id))
 def test_pages_fit_a_datagram_and_carry_every_node(absent):
     full = {"exited": [bytes(8)] * MAX_EXITED, "vouches_for": pack_tags(tags_of(map(str, range(MAX_TAGS))))}
+    hosts = pack_hosts(f"host-{number}.example" for number in range(100))
+    state = pack_section(FoundingState(0, 0, 1, 0, hosts, hosts))
     received, after, has_more = [], b"", True
     while has_more:
-        packed = pack_section(with_page(empty_answer(after, Config())._replace(**full), absent, NOW))
-        assert len(packed) <= SECTION_CAPACITY
+        packed = pack_section(
+            with_page(empty_answer(after, Config())._replace(**full), absent, len(state), NOW)
+        )
+        assert len(state) + len(packed) <= SECTION_CAPACITY
         (page,) = unpack_payload(pack_payload([packed]))
         received += [AbsentNode.decode(entry, NOW) for entry in page.absentees]
         if has_more := page.has_more:

@@ -42,7 +42,7 @@ def test_local_seed_informs_the_only_worker_of_a_host_that_is_cut_off(restarts):
             await fleet.stop(name)
             fleet.start(name, "s0")
             await trio.sleep(15)
-        await trio.sleep(SEED_WAIT + 10)
+        await trio.sleep(70)
         assert "w0" in fleet.coordinators["w0"].get_members("workers"), "it has started"
         return fleet.figures().twice, set(fleet.running().values())
 
@@ -83,22 +83,6 @@ def test_long_list_of_absent_nodes_arrives_in_pages():
     )
 
 
-def test_seed_that_is_cut_off_waits_for_the_other_seeds_for_a_minute():
-    async def scene(fleet):
-        fleet.network.partition(["w0"])
-        fleet.start("w0")
-        await trio.sleep(SEED_WAIT + 10)
-        return fleet.figures()
-
-    figures = play(scene, [], named("w", 3))
-    assert not figures.is_stuck
-    assert figures.idle >= SEED_WAIT
-
-
-@pytest.mark.xfail(
-    reason="a seed that has just started alone counts as another host, although it knows no worker",
-    raises=AssertionError,
-)
 @pytest.mark.parametrize("silent", [["s1"], ["s1", "s2"]], ids=["two seeds", "three seeds"])
 def test_new_worker_waits_if_it_meets_only_a_seed_that_has_moved(silent):
     async def scene(fleet):
@@ -164,7 +148,7 @@ def test_returning_worker_stops_missing_peers_that_were_replaced_meanwhile():
     assert (figures.twice, figures.is_stuck, hosts) == (0, False, {"w0", "new0"})
 
 
-def test_seed_that_restarts_while_cut_off_warns_and_loses_the_conflict(caplog):
+def test_seed_that_stops_doubting_while_cut_off_warns_and_loses_the_conflict(caplog):
     caplog.set_level(logging.WARNING, "gossipgroups")
 
     async def scene(fleet):
@@ -172,6 +156,7 @@ def test_seed_that_restarts_while_cut_off_warns_and_loses_the_conflict(caplog):
         await trio.sleep(30)
         kept = [run for run in fleet.runs if run.ended == inf]
         await fleet.stop("w0")
+        fleet.config = fleet.config.but(doubt_timeout=10)
         fleet.start("w0")
         await trio.sleep(25)
         assert caplog.text.count("'w0' runs its jobs although it has met no other host") == 1
@@ -197,11 +182,11 @@ def test_answers_that_disagree_about_live_nodes_change_nothing():
         assert answers
         return set(fleet.running().values())
 
-    def disagree(self, peer, answer, now):
+    def disagree(self, peer, answer, now, *, is_founded):
         answers.append(answer)
         for node_id in self._state.live.ids:
             self._electorate.adopt(self._electorate.describe(node_id, now, inf), now)
-        on_answer(self, peer, answer._replace(live=self._state.live.digest), now)
+        on_answer(self, peer, answer._replace(live=self._state.live.digest), now, is_founded=is_founded)
 
     answers, on_answer = [], witness.Witness.on_answer
     assert play(scene, named("w", 3), ["w0"]) == set(named("w", 3))

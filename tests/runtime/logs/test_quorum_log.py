@@ -103,20 +103,47 @@ async def test_a_seed_exports_the_wait(autojump_clock, lines):
         assert not any("cancelling" in text for _, text in lines("a"))
 
 
-async def test_a_new_node_names_the_silent_seeds(autojump_clock, lines):
-    async def body():
-        options = {"seeds": ["b:7946", "c:7946"], "start_alone": True}
-        async with gg.open_coordinator("new", bind="0.0.0.0:0", **options) as member:
-            await member.join_group("workers", create=True)
-            await gg.run_in_one(member, "workers", trio.lowlevel.checkpoint)
+async def run_first_job(network, seconds):
+    """Return the statistics of the first process of a cluster, this long after its call."""
 
+    async def body():
+        async with gg.open_coordinator("new", seeds=list("abc")) as member:
+            await member.join_group("workers", create=True)
+            async with trio.open_nursery() as calls:
+                calls.start_soon(gg.run_in_one, member, "workers", trio.sleep_forever)
+                await trio.sleep(seconds)
+                calls.cancel_scope.cancel()
+                return member.stats()
+
+    return await network.run("a", body)
+
+
+async def test_a_new_node_names_a_silent_seed_until_it_has_outwaited_it(autojump_clock, lines):
     with SimulatedNetwork(seed=1, hosts=list("abc")) as network:
-        network.partition({"a"}, {"b", "c"})
-        await network.run("a", body)
+        network.partition({"c"})
+        await run_first_job(network, 24)
     first, warning, ended = lines("new")
     assert (first[0], warning[0]) == ("INFO", "WARNING")
-    assert f"the seeds {network.address('b')}:7946, {network.address('c')}:7946 are silent" in warning[1]
+    assert f"some of the listed hosts are silent: {network.address('c')}. The jobs start once" in warning[1]
     assert "no longer wait" in ended[1]
+
+
+async def test_a_new_node_names_the_remedy_if_most_seeds_are_silent(autojump_clock, lines):
+    with SimulatedNetwork(seed=1, hosts=list("abc")) as network:
+        network.partition({"a"})
+        stats = await run_first_job(network, 10)
+    hosts = network.address("b"), network.address("c")
+    assert f"gossipgroups forget {' '.join(hosts)}" in lines("new")[1][1]
+    metrics = list(Scrape(stats, None).collect())
+    assert nonzero(metrics, "silent_seed") == {(host,): 1 for host in hosts}
+    assert nonzero(metrics, "jobs_waiting") == {(): 1}
+
+
+async def test_a_founder_that_meets_no_other_host_warns_once_of_a_firewall(autojump_clock, lines):
+    with SimulatedNetwork(seed=1, hosts=list("abc")) as network:
+        await run_first_job(network, 100)
+    [(level, text)] = lines("new")
+    assert (level, "a firewall rejects" in text) == ("WARNING", True)
 
 
 @pytest.mark.long

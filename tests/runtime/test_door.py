@@ -1,0 +1,120 @@
+"""Any process on a listed host answers for that host, in virtual time."""
+
+from contextlib import closing
+
+import pytest
+import trio
+
+from gossipgroups import Address, SeedsUnreachable, open_coordinator
+from gossipgroups.discovery.doors import DOOR_PORTS, door_port, has_door
+from gossipgroups.testing import SimulatedNetwork
+
+
+def test_port_is_the_same_in_every_release():
+    assert door_port("default") == 55982
+    assert all(door_port(name) in DOOR_PORTS for name in ("shop", "é" * 100, "\udcff"))
+
+
+@pytest.mark.parametrize(
+    ("seed", "expected"),
+    [
+        ("db1:7946", True),
+        ("[2001:db8::1]:7946", True),
+        ("db1:7947", False),
+        ("localhost:7946", False),
+        ("127.0.0.1:7946", False),
+        ("_gossip._udp.example.com", False),
+    ],
+)
+def test_only_a_host_at_the_default_port_has_a_door(seed, expected):
+    assert has_door(seed) is expected
+
+
+@pytest.fixture
+def network():
+    return SimulatedNetwork(hosts=["listed", "other"])
+
+
+async def serve(name, options, task_status=trio.TASK_STATUS_IGNORED):
+    async with open_coordinator(name, **{"seeds": ["listed"], **options}) as coordinator:
+        with trio.CancelScope() as scope:
+            task_status.started((coordinator, scope))
+            await trio.sleep_forever()
+
+
+async def start(nursery, network, host, name, **options):
+    async def run(task_status):
+        await network.run(host, serve, name, options, task_status)
+
+    return await nursery.start(run)
+
+
+async def names_seen_from_elsewhere(network, **options):
+    async def look():
+        async with open_coordinator("new", seeds=["listed"], **options) as coordinator:
+            return {node.name for node in coordinator.nodes() if node.status.live} - {"new"}
+
+    return await network.run("other", look)
+
+
+@pytest.mark.parametrize("how", ["stop", "crash"])
+async def test_sibling_takes_the_door_over(autojump_clock, network, how):
+    with network:
+        async with trio.open_nursery() as nursery:
+            first, scope = await start(nursery, network, "listed", "first")
+            await start(nursery, network, "listed", "second")
+            assert await names_seen_from_elsewhere(network) == {"first", "second"}
+            assert first.node.address.port != door_port("default")
+            scope.cancel() if how == "stop" else network.crash(first.node.address)
+            await trio.sleep(1)
+            assert await names_seen_from_elsewhere(network, join_timeout=0.5) == {"second"}
+            nursery.cancel_scope.cancel()
+
+
+async def test_daemon_can_start_beside_the_holder_and_joins_it(autojump_clock, network):
+    with network:
+        async with trio.open_nursery() as nursery:
+            await start(nursery, network, "listed", "worker")
+            daemon, _ = await start(nursery, network, "listed", "daemon", bind="0.0.0.0:7946")
+            assert {node.name for node in daemon.nodes()} == {"worker", "daemon"}
+            nursery.cancel_scope.cancel()
+
+
+async def test_clusters_share_a_listed_host(autojump_clock, network):
+    with network:
+        async with trio.open_nursery() as nursery:
+            for cluster in ("shop", "mail"):
+                await start(nursery, network, "listed", cluster, cluster=cluster)
+            assert await names_seen_from_elsewhere(network, cluster="mail") == {"mail"}
+            nursery.cancel_scope.cancel()
+
+
+async def test_process_on_an_unlisted_host_cannot_be_the_first(autojump_clock, network):
+    with network, pytest.raises(SeedsUnreachable, match="no seed is an address of this machine"):
+        await names_seen_from_elsewhere(network)
+
+
+async def test_port_that_another_program_holds_is_named(autojump_clock, network):
+    async def start_beside_it():
+        with closing(await network.bind(Address("0.0.0.0", door_port("default")))):
+            await serve("worker", {})
+
+    with (
+        network,
+        pytest.raises(SeedsUnreachable, match=f"does not answer has UDP port {door_port('default')}"),
+    ):
+        await network.run("listed", start_beside_it)
+
+
+async def test_door_follows_the_list(autojump_clock, network):
+    with network:
+        network.name("pods", network.address("listed"))
+        async with trio.open_nursery() as nursery:
+            await start(nursery, network, "listed", "old", seeds=["pods"])
+            await start(nursery, network, "other", "successor", seeds=["pods"])
+            network.name("pods", network.address("other"))
+            await trio.sleep(35)
+            assert {
+                address.host for address in network._udp.sockets if address.port == door_port("default")
+            } == {network.address("other")}
+            nursery.cancel_scope.cancel()
