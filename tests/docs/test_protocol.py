@@ -298,6 +298,7 @@ def _all_samples() -> dict[str, tuple[list[Any], list[Any]]]:
         "cursor": ([b"", bytes(8)], [bytes(7), bytes(9), 0]),
         "tags": ([b"", bytes(limits["tags"][0])], [bytes(3), bytes(limits["tags"][0] + 4)]),
         "[id]": ([[], [bytes(8)] * items], [[bytes(8)] * (items + 1), [b""]]),
+        "[name]": ([[], [b""] * items, [bytes(255)]], [[b""] * (items + 1), [bytes(256)], b""]),
         "[u32]": ([[], [0] * items], [[0] * (items + 1), [-1]]),
     }
 
@@ -388,6 +389,7 @@ def test_every_field_named_in_the_text_exists() -> None:
     named = set(re.findall(r"(?<![.\w])[a-z]+(?:_[a-z]+)+\b", prose))  # no modules
     known = {field.name for field in fields(Config)} | {"digest_size", "join_timeout"}
     known |= {*messages.Absent._fields, *messages.Absentee._fields, *messages.JobClaim._fields}
+    known |= {*messages.FoundingState._fields}
     known |= {"max_moves", "min_members"}  # options of a job
     known |= {name for names in REGISTER_FIELDS.values() for name in names}
     assert {"probe_period", "settle_retry", "forget_after"} <= named <= known
