@@ -135,7 +135,7 @@ groups:
           description: See any node's log for the top writer.
 
       # Such a wait may never end without an operator. The ordinary delay after one lost host does not count, and
-      # 'for' outlasts a new node's wait for its seeds. The small side of a partition fires it too.
+      # 'for' outlasts a cold start beside a minority of silent seeds. The small side of a partition fires it too.
       - alert: GossipgroupsJobsWaiting
         expr: count by (job) (gossipgroups_jobs_waiting == 1)
         for: 2m

@@ -579,9 +579,10 @@ def get_coordinator(
             top of it, and a preset from either is an error.
         polled: Run callbacks and handlers only in `run_callbacks`.
         lease: The *membership lease*: the longest interval between calls of `renew_lease`.
-        seeds: The addresses or names of running coordinators: "host:port" strings, `Address` objects or one
-            comma-separated string. It may also be a sync function that returns them, which is called
-            periodically in a worker thread. `()` starts a new cluster.
+        seeds: Hosts that run the cluster's processes, or the addresses of running coordinators: "host" or
+            "host:port" strings, `Address` objects or one comma-separated string. It may also be a sync
+            function that returns them, which is called periodically in a worker thread. `()` starts a new
+            cluster. See docs/deployment.md#seeds.
         on_ready: A function to call with the coordinator once it has joined the cluster. A start then waits
             at most a second for the seeds, and keeps trying in the background. If the function raises, the
             coordinator stops. See docs/process.md#starting-in-the-background.
@@ -592,7 +593,8 @@ def get_coordinator(
         - `advertise`: the address that peers use. The default is the bound address.
         - `preset`: `local`, `lan` (the default) or `wan`.
         - `join_timeout`: how long a start waits for a seed, by default 5 s.
-        - `start_alone`: `yes` starts even if no seed responds, and keeps retrying.
+        - `start_alone`: `yes` starts even if no seed responds, and keeps retrying. Jobs still wait for silent
+          seeds; see docs/jobs.md#the-first-job-of-a-process.
         - `keys`: a file of encryption keys, `env:NAME`, or `plain` for no encryption. Without it, a node on
           loopback has the user's own key, and any other address is refused; see docs/security.md#keys.
         - `namespace`: extends the cluster's name; see docs/tooz.md#namespaces.

@@ -289,15 +289,17 @@ async def open_coordinator(  # noqa: PLR0913  (only one is positional)
             other machines, so pass "0.0.0.0:0" for several hosts, or for mDNS. With `GOSSIPGROUPS_SEEDS`, the
             default is that of `get_coordinator`.
         advertise: The address that peers use, if it differs from `bind`.
-        seeds: Running coordinators, as "host:port" strings, `Address` objects or one comma-separated string.
-            `()` starts a new cluster, and `None` discovers this user's coordinators on the local machine. A
-            function is polled for the seeds in your event loop, so make it async if it does I/O. One that
-            blocks or cannot be cancelled delays an aborted start.
+        seeds: Hosts that run the cluster's processes, or running coordinators, as "host" or "host:port"
+            strings, `Address` objects or one comma-separated string. `()` starts a new cluster, and `None`
+            discovers this user's coordinators on the local machine. A function is polled for the seeds in
+            your event loop, so make it async if it does I/O. One that blocks or cannot be cancelled delays an
+            aborted start.
         cluster: The cluster's name. Coordinators of different clusters ignore each other. `bytes` are exact,
             whereas a `str` with a control character, or quotes or spaces at its ends, is refused.
         config: Takes the place of the preset. Fields from the environment apply on top of it.
         join_timeout: Seconds, or a duration such as "30s", for resolving host names and reaching a seed.
-        start_alone: Start even if no seed responds in time, and keep retrying in the background.
+        start_alone: Start even if no seed responds in time, and keep retrying in the background. Jobs still
+            wait for silent seeds; see docs/jobs.md#the-first-job-of-a-process.
         lease: The membership lease: the longest interval between calls of `renew_lease`.
         keys: The cluster's encryption keys: a `KeyRing`, a `KeyFile` or its path (reloaded when it changes),
             "env:NAME" for an environment variable, or "plain" for no encryption. Without keys, a node on
@@ -307,8 +309,8 @@ async def open_coordinator(  # noqa: PLR0913  (only one is positional)
             simulated network implies "task".
 
     Raises:
-        SeedsUnreachable: No seed replied in time, `start_alone` is not set, and this coordinator is not one
-            of the seeds.
+        SeedsUnreachable: No seed replied in time, `start_alone` is not set, and this coordinator neither
+            is a seed nor answers for a listed host.
         IncompatibleRelease: A live node is more than one release behind.
         OSError: The address cannot be bound.
 

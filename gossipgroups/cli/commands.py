@@ -233,7 +233,7 @@ def node(  # noqa: PLR0913  (one argument per option)
       gossipgroups node --group workers --capabilities '{"slots": 4}'
       gossipgroups node --watch workers --on-change ./update-upstreams
       gossipgroups node --bind 0.0.0.0:7946 --cluster blue
-      gossipgroups node --seeds 192.0.2.7:7946,192.0.2.8:7946 --json
+      gossipgroups node --seeds 192.0.2.7,192.0.2.8 --json
       gossipgroups node gossip://192.0.2.7/blue --set silent_timeout=5s
     """  # noqa: D301  (click needs the literal \b)
     if alone and connection.seeds:

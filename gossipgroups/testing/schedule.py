@@ -97,9 +97,9 @@ class Schedule:
         program, because a pending restart on its host cannot begin sooner, and then for `within` more
         seconds. It then checks `after_calm`, stops all programs, and checks `final`.
 
-        If jobs wait during those seconds because half of the machines are lost, the simulation acts as the
-        operator who runs `gossipgroups forget`. To test that no operator is needed, end the schedule with a
-        `Wait`, and pass `within=0`. See docs/jobs.md#when-jobs-wait.
+        If jobs wait during those seconds because half of the machines are lost, or because listed hosts are
+        down, the simulation acts as the operator who runs `gossipgroups forget`. To test that no operator is
+        needed, end the schedule with a `Wait`, and pass `within=0`. See docs/jobs.md#when-jobs-wait.
 
         In an async test, this call blocks the test's event loop until it returns.
 

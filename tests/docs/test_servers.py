@@ -29,7 +29,7 @@ def test_reading_a_group_raises_two_exceptions_until_work_has_run(monkeypatch):
     async def program(host):
         if host == "seed":
             await asyncio.sleep(2)
-            async with get_coordinator("gossip://seed?bind=0.0.0.0:7946") as seed:
+            async with get_coordinator("gossip://seed") as seed:
                 await seed.wait_stopped()
         async with get_coordinator(on_ready=slow_work) as coordinator:
             while True:

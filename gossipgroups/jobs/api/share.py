@@ -51,9 +51,9 @@ class Share:
 
         A call becomes ready when it has loaded all the shards that are assigned to this member. It also
         becomes ready if it has nothing to load: either it is assigned no shards, or it must wait for other
-        members to start or stop, as with `min_members`. A call may stay unready while its member is on
-        probation, or after the job has raised there. Once a call is ready, it stays ready until it drains or
-        ends. For corner cases, see docs/internals/jobs.md#readiness.
+        members to start or stop, as with `min_members` or silent seeds. A call may stay unready while its
+        member is on probation, or after the job has raised there. Once a call is ready, it stays ready until
+        it drains or ends. For corner cases, see docs/internals/jobs.md#readiness.
         """
         offers = list(self._calls)
         return bool(offers) and self._terms.drain is None and all(offer.is_ready for offer in offers)
