@@ -13,8 +13,8 @@ from gossipgroups.protocol.stats import NodeOnHost, Votes
 
 TWO_HOSTS_ADVICE = (
     "If either falls silent, the other cannot tell that from a partition, so the silent host's jobs wait "
-    "until it returns or is forgotten. Run a seed on a third host, or set doubt_timeout if running twice is "
-    "better than not running"
+    "until it returns or is forgotten. Run a worker or a daemon on a third host, or set doubt_timeout if "
+    "running twice is better than not running"
 )
 
 
