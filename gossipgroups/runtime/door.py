@@ -2,9 +2,6 @@
 
 The door is a second socket, which the node never advertises. To a newcomer, it is an alias of that node
 (`protocol/joining/seeds.py`). Every node with an ephemeral port competes for it.
-
-A busy process answers at neither of its ports, and its peers may all have stopped. The processes of a listed
-host, the *siblings*, therefore also find each other through the per-user directory.
 """
 
 from __future__ import annotations
@@ -24,9 +21,6 @@ from gossipgroups.settings.url import parse_endpoint
 from gossipgroups.transport.network import Network
 from gossipgroups.transport.udp.advertise import has_address, is_loopback
 from gossipgroups.transport.udp.interface import Datagrams
-
-MAX_NAME_CHARACTERS = 50
-"""The part of the cluster's name that a sibling's entry has, so that the entry's name is valid too."""
 
 
 class Door:
@@ -50,8 +44,11 @@ class Door:
         """The senders of this turn's datagrams to the door, unless they are members."""
         self._wait = trio.CancelScope()
         self._live_version = -1
-        # Under a name of its own, or a program without seeds would join through it.
-        self._siblings = network.directory(f"door {self._port} {settings.cluster[:MAX_NAME_CHARACTERS]}")
+
+    @property
+    def is_listed(self) -> bool:
+        """Whether the seeds name this host."""
+        return bool(self._own)
 
     @property
     def advice(self) -> str:
@@ -66,17 +63,9 @@ class Door:
         )
 
     async def open(self) -> None:
-        """Take the door if it is free, and tell the node of its siblings."""
+        """Take the door if it is free."""
         self.follow_seeds()
         await self._take()
-        if self._own:
-            own = self._node.state.own.address
-            await self._siblings.announce(
-                own, self._node.node_id
-            )  # first, so that one of two finds the other
-            self._node.meet_siblings(
-                tuple(one for one in await self._siblings.addresses() if one.host == own.host)
-            )
 
     async def keep(self, receive: Callable[[Door, Datagrams], None]) -> None:
         """Pass on what arrives at the door, and take the door over when its holder has gone."""
@@ -92,12 +81,7 @@ class Door:
                 # `on_turn` notices the exit of a member sooner.
                 await trio.sleep(config.seed_interval if self._node.joined else config.join_retry)
 
-    async def close(self) -> None:
-        """Give the door up, and end the announcement to the siblings."""
-        self.give_up()
-        await self._siblings.withdraw()
-
-    def give_up(self) -> None:
+    def close(self) -> None:
         """Release the door for good. Do so before the leave, upon which the others try to take it."""
         self._may_hold = False
         self._release()

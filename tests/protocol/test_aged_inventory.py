@@ -152,7 +152,7 @@ EXEMPT = {
         wire.messages.MAX_SECTIONS wire.messages.MAX_ENTRIES wire.messages.MAX_MESSAGE routing.MAX_DETAIL
         anti_entropy._MAX_REGISTER_OVERHEAD dissemination._MAX_SKIPPED gossip.MAX_TREE_RUMOURS
         server.MAX_COMMAND_BYTES socket.MAX_PATH_BYTES wire.messages.MAX_TAGS wire.messages.MAX_EXITED
-        answers.MAX_HOST_BYTES door.MAX_NAME_CHARACTERS
+        answers.MAX_HOST_BYTES siblings.MAX_NAME_CHARACTERS
     """,
     "It bounds a delay or a pace": """
         delayed_updates.MAX_DEFERRED_BATCHES gate.MAX_HOLD gate.MAX_HOLD_ROUND_TRIPS schedule.MAX_BATCH_DELAY

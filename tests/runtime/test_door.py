@@ -7,7 +7,9 @@ import trio
 
 from gossipgroups import Address, SeedsUnreachable, open_coordinator
 from gossipgroups.discovery.doors import DOOR_PORTS, door_port, has_door
+from gossipgroups.discovery.local_directory import STALE_SECONDS
 from gossipgroups.testing import SimulatedNetwork
+from gossipgroups.testing.directory import SharedDirectory
 
 
 def test_port_is_the_same_in_every_release():
@@ -104,6 +106,18 @@ async def test_port_that_another_program_holds_is_named(autojump_clock, network)
         pytest.raises(SeedsUnreachable, match=f"does not answer has UDP port {door_port('default')}"),
     ):
         await network.run("listed", start_beside_it)
+
+
+async def test_entry_for_the_siblings_is_renewed_before_it_looks_stale(autojump_clock, network, monkeypatch):
+    scans, addresses = [], SharedDirectory.addresses
+    monkeypatch.setattr(SharedDirectory, "addresses", lambda self: scans.append(self) or addresses(self))
+    with network:
+        async with trio.open_nursery() as nursery:
+            await start(nursery, network, "listed", "worker")
+            await start(nursery, network, "other", "unlisted")
+            await trio.sleep(STALE_SECONDS - 1)
+            assert (len(scans), len(set(scans))) == (2, 1)
+            nursery.cancel_scope.cancel()
 
 
 async def test_door_follows_the_list(autojump_clock, network):

@@ -12,8 +12,8 @@ It is founded as soon as a founded peer says so (`inquiries.py`). Otherwise it c
 
 The first two waits begin only once a seed is in its view, because nobody could find it otherwise.
 
-A host is occupied too while a process there has not met one of its siblings (`runtime/door.py`), for at most
-`Config.busy_timeout`. That process tells its peers.
+A host is occupied too while a process there has not met one of its siblings (`runtime/siblings.py`), for at
+most `Config.busy_timeout`. That process tells its peers.
 
 Once it has had a job, the other quorum rules keep its knowledge current, so the founding is final. Until then
 it stays founded only while it counts a majority. It checks that whenever the answer matters.
@@ -60,6 +60,10 @@ class Founding:
         self._peers_missing_siblings: set[NodeId] = set()
         self._waiting_since = self._all_since = self._most_since = inf
 
+    @property
+    def _is_final(self) -> bool:
+        return self.is_founded and (self._has_had_job or not self._has_list)
+
     def begin(self, *, has_list: bool, needs_seed: bool) -> None:
         """Apply the rule. Without a list of seeds, the node only waits to be found."""
         self._has_list, self._needs_seed = has_list, needs_seed
@@ -82,14 +86,16 @@ class Founding:
 
     def on_peer_state(self, node_id: NodeId, *, misses_sibling: bool) -> None:
         """Record what a peer says of its own host."""
-        if misses_sibling and node_id in self._state.live:
+        if misses_sibling and node_id in self._state.live and not self._is_final:
             self._peers_missing_siblings.add(node_id)
         else:
             self._peers_missing_siblings.discard(node_id)
 
     def vacate(self, hosts: Iterable[str]) -> None:
         """Count these hosts as empty, because their last nodes have exited, or an operator says so."""
-        self._vacated |= {*self.seeds.by_host(), *self.seeds.unresolved}.intersection(hosts)
+        if self._is_final:
+            return
+        self._vacated = {*self.seeds.by_host(), *self.seeds.unresolved} & self._vacated.union(hosts)
         if not self.is_founded:
             self.deadline = -inf
 
@@ -99,7 +105,7 @@ class Founding:
 
     def step(self, now: float) -> None:
         """Count the listed hosts, unless the founding is final."""
-        if self.is_founded and (self._has_had_job or not self._has_list):
+        if self._is_final:
             return
         if self._has_list:
             occupied = self._hosts_with_unmet_siblings(now)

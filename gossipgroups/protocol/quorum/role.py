@@ -94,13 +94,13 @@ class QuorumRole:
         if self._outbox.withholds(peer):
             return
         witness = self._become_witness(now) if question.has_jobs else self.witness
+        if witness is None:  # its word would be worthless without a list of absent nodes
+            self._outbox.answer(peer, pack_section(empty_answer(question.after, self._config)))
+            return
         self._count_hosts(now)
+        witness.forget(question.exited, now)
         state = pack_section(founding_state(self._founding, has_jobs=self.report.has_jobs))
-        if witness is None:
-            answer = empty_answer(question.after, self._config)
-        else:
-            witness.forget(question.exited, now)
-            answer = witness.answer(question.after, len(state), now)
+        answer = witness.answer(question.after, len(state), now)
         self._outbox.add_together(peer, [state, pack_section(answer)])
 
     def on_founding_state(self, peer: Peer, section: FoundingState) -> None:
