@@ -1,6 +1,7 @@
 """Describes the machines of a cluster, and a schedule of network faults, stalls, calls, exits and starts.
 
 A letter names a host, and the first process on it. Its capital names a second process on that host.
+The first process on a host in `SEEDS` is a daemon, which has no jobs. All other processes are workers.
 """
 
 from __future__ import annotations
@@ -29,6 +30,11 @@ class Machine(Replayable):
     """Seconds that a cancelled job takes to end, if fewer than the case's."""
     is_old: bool = False
     """Whether its processes run the previous release."""
+    fixed_ports: str = "all"
+    """Whether "all" of its processes have one, only its "seed", or "none". The others compete for its door.
+
+    A host behind NAT needs them all. While any host is old, so does each listed one.
+    """
 
 
 @dataclass(frozen=True, repr=False)
@@ -81,12 +87,12 @@ class End(Replayable):
 
 @dataclass(frozen=True, repr=False)
 class Start(Replayable):
-    """A process starts with a new name and, unless it is a seed or behind NAT, on a new port."""
+    """A process starts with a new name and, unless it is a bound seed or behind NAT, on a new port."""
 
     slot: str
     is_calling: bool = True
     replaces: str = ""
-    """The host from which it takes over the name and port of a seed, if that was one."""
+    """The host from which it takes over the name and port in the list of seeds, if that was listed."""
 
 
 @dataclass(frozen=True, repr=False)

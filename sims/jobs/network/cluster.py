@@ -14,6 +14,7 @@ from trio import current_time as now
 
 from gossipgroups import Address, Config
 from gossipgroups.process.logs import error_hook
+from gossipgroups.testing.process import Process, current_process
 from sims.jobs.fleet.cases import SEEDS, Wait
 from sims.jobs.network import bounds
 from sims.jobs.network.cases import (
@@ -50,8 +51,11 @@ class Peer(Member):
     """One process, which is a worker or a seed without jobs."""
 
     port: int
+    """It is 0 until the process has bound an ephemeral one."""
     library: Library
     is_seed: bool
+    """Whether it has a seed's port, or competes for the door of a listed host."""
+    process: Process | None = None
     is_calling: bool
     calls: list[float] = field(default_factory=list)
     """When it began to call for the jobs, each time."""
@@ -67,7 +71,7 @@ class Peer(Member):
 
     @property
     def is_worker(self) -> bool:
-        return self.host not in SEEDS
+        return self.name[0] not in SEEDS
 
     @property
     def is_old(self) -> bool:
@@ -159,7 +163,7 @@ class NetworkCluster(Cluster):
         if case.promise == "replacement":
             return up
         voters = set(map(self._public_host, case.machines))
-        for host in sorted(up - set(SEEDS)):
+        for host in sorted({peer.host for peer in self._slots.values() if peer.is_worker}):
             side = up & self.links.side_of(host, now(), now())
             peers = [peer for peer in self._slots.values() if peer.host in side]
             # Without a seed, processes that have never met cannot find each other.
@@ -206,9 +210,10 @@ class NetworkCluster(Cluster):
         return f"192.0.2.{nat}" if nat else self._network.address(host)
 
     def _fixed_port(self, slot: str) -> int:
-        """Return a port that is unique among the slots if any could share an address."""
+        """Return a port that is unique among the slots if any could share an address, unless it has a door."""
         has_nat = any(machine.nat for machine in self.case.special)
-        return FORWARDED_PORTS + self.case.slots.index(slot) if has_nat else SEED_PORT
+        is_default = not has_nat or self.case.machine(slot.lower()).fixed_ports != "all"
+        return SEED_PORT if is_default else FORWARDED_PORTS + self.case.slots.index(slot)
 
     def _forwarded_port(self, slot: str) -> int:
         """Return the port of a slot's previous process behind NAT, unless a successor has taken that."""
@@ -219,8 +224,7 @@ class NetworkCluster(Cluster):
         previous = [peer.port for peer in self.peers if peer.name.startswith(slot)]
         return previous[-1] if previous and previous[-1] not in taken else spare
 
-    def _launch(self, step: Start) -> Address:
-        """Start a process, and return the address that it will bind."""
+    def _launch(self, step: Start) -> Peer:
         case, network, number = self.case, self._network, next(self._numbers)
         slot, host = step.slot, step.slot.lower()
         machine = case.machine(host)
@@ -229,7 +233,9 @@ class NetworkCluster(Cluster):
             network.name(f"seed-{self._seeds[slot]}", self._public_host(host))
         is_seed = slot in self._seeds
         port = SEED_PORT + 1 + number
-        if is_seed:
+        if machine.fixed_ports == "none" or (machine.fixed_ports == "seed" and not is_seed):
+            port, is_seed = 0, host in self._seeds
+        elif is_seed:
             port = self._fixed_port(self._seeds[slot])
         elif machine.nat:
             port = self._forwarded_port(slot)
@@ -249,7 +255,7 @@ class NetworkCluster(Cluster):
         self._slots[slot] = peer
         self.peers.append(peer)
         self._nursery.start_soon(self._run_process, peer, options)
-        return address
+        return peer
 
     async def _run_process(self, peer: Peer, options: dict[str, Any]) -> None:
         with peer.scope:
@@ -257,6 +263,7 @@ class NetworkCluster(Cluster):
         peer.exited.set()
 
     async def _serve(self, peer: Peer, options: dict[str, Any]) -> None:
+        peer.process = current_process.get()
         peer.library.enter_simulation()
         async with peer.library.api.open_coordinator(peer.name, **options) as peer.coordinator:
             peer.joined = now()
@@ -328,10 +335,11 @@ class NetworkCluster(Cluster):
                 self._stalls[host] = trio.CancelScope()
                 self._nursery.start_soon(self._stall, step, self._stalls[host])
             case Start():
-                address = self._launch(step)
+                peer = self._launch(step)
                 await trio.sleep(START_TIME)
-                while not self._network.is_bound(address):  # its host is in a stall
+                while not (port := self._network.port_of(peer.process)):  # its host is in a stall
                     await trio.sleep(START_TIME)
+                peer.port = port
             case End(slots, how):
                 if how == "vanish":
                     slots = "".join(slot for slot in self._slots if slot.lower() in slots.lower())

@@ -17,6 +17,7 @@ from sims.jobs.plain.cases import Work
 SCENARIOS = (
     *("faults", "starts", "lost", "calls", "exits", "replacement", "faults"),
     *("starts", "regrouping", "calls", "tie", "lost", "stalls"),
+    *("restarts", "restarts", "restarts"),
 )
 """Those of `storms.py`, and those that are a case's `promise`."""
 IDLE_TIMEOUT = 240.0
@@ -55,6 +56,8 @@ def _draw_cluster(rng: Random, seed: int, scenario: str) -> NetworkCase:
     seeds = "".join(host for host in hosts if host in SEEDS) or hosts[:3]
     if scenario != "tie" and rng.random() < 0.3:
         hosts += "".join(rng.sample(workers_of(hosts), rng.choice([1, 2]))).upper()
+    if scenario != "tie" and "s" in hosts and rng.random() < 0.4:
+        hosts += "S"  # a worker beside a daemon
     jobs = rng.choice([(Work("0", 7),), (Work("0", 7),), (Work("0"),), (Work("0", 3), Work("1"))])
     # The wait for a firewall to forget is costly, and matters most to exits.
     is_forgetful = rng.random() < (0.5 if scenario == "exits" else 0.05)

@@ -9,7 +9,7 @@ from dataclasses import replace
 from random import Random
 from typing import Any
 
-from sims.jobs.network.cases import Machine, NetworkCase, Stall
+from sims.jobs.network.cases import Machine, NetworkCase, Stall, Start
 
 CLEANUP_MARGIN = 0.05
 """Seconds by which the slowest cleanup is shorter than the guarantee allows."""
@@ -43,7 +43,19 @@ def draw_machines(rng: Random, case: NetworkCase) -> NetworkCase:
         for host in some_hosts(0.2)[: len(case.machines) - 1]:
             traits[host]["is_old"] = True
     special = tuple(Machine(host, **traits[host]) for host in case.machines)
-    return _draw_cleanups(rng, replace(case, special=special))
+    return _draw_cleanups(rng, _draw_ports(rng, replace(case, special=special)))
+
+
+def _draw_ports(rng: Random, case: NetworkCase) -> NetworkCase:
+    """Take fixed ports away, alike on all hosts or in a mix."""
+    moves_seed = any(isinstance(step, Start) and step.replaces for step in case.steps)
+    if any(machine.is_old for machine in case.special):
+        return case  # the previous release knows no doors
+    if moves_seed and any(machine.nat for machine in case.special):
+        return case  # a name keeps its port when it moves, and a forwarded port has no door
+    kinds = rng.choice([["all"], ["seed"], ["none"], ["none"], ["none"], *[["all", "seed", "none"]] * 2])
+    special = (one if one.nat else replace(one, fixed_ports=rng.choice(kinds)) for one in case.special)
+    return replace(case, special=tuple(special))
 
 
 def _draw_cleanups(rng: Random, case: NetworkCase) -> NetworkCase:

@@ -12,9 +12,10 @@ from gossipgroups import Address, Config
 from gossipgroups.protocol.swim.connections import Attempt, TcpEvent
 from gossipgroups.testing import Line, SimulatedNetwork
 from gossipgroups.testing.connections import SimulatedConnections
+from gossipgroups.testing.process import Process
 from gossipgroups.testing.sockets import Packet
 from gossipgroups.transport.udp.interface import Datagrams
-from sims.jobs.network.libraries import Library
+from sims.jobs.network.libraries import CHECKOUT, Library
 
 # The defaults of Linux.
 CONNECT_TIMEOUT = 127.0
@@ -36,7 +37,7 @@ class FirewalledNetwork(SimulatedNetwork):
         self.rejected: set[tuple[str, str]] = set()
         """The cuts, as (source, target), at which a firewall answers as a closed port would."""
         self.libraries: dict[Address, Library] = {}
-        """The code of the latest process at each address."""
+        """The code of the latest process at each fixed address. The others run the checkout."""
         self._forwarded: dict[Address, Address] = {}
         self._udp.on_send = self._reject_datagram
 
@@ -51,8 +52,10 @@ class FirewalledNetwork(SimulatedNetwork):
     def destination_of(self, address: Address) -> Address:
         return self._forwarded.get(address, address)
 
-    def is_bound(self, address: Address) -> bool:
-        return address in self._udp.sockets
+    def port_of(self, process: Process | None) -> int:
+        """Return the port of a process, or 0 before it has one. It binds a door only after that."""
+        sockets = self._udp.sockets.values()
+        return next((socket.address.port for socket in sockets if socket.owner is process), 0)
 
     def reset_rejected(self) -> None:
         """Reset the open connections that cross a rejecting firewall."""
@@ -85,7 +88,7 @@ class _Connections(SimulatedConnections):
 
     def __init__(self, network: FirewalledNetwork, address: Address) -> None:
         super().__init__(network._udp.tcp, address, network._udp.random_numbers("tcp", address))
-        library = network.libraries[address]
+        library = network.libraries.get(address, CHECKOUT)
         self._network = network
         self._events = library.module("protocol.swim.connections").TcpEvent
         binding = library.module("transport.tcp.binding")

@@ -28,7 +28,9 @@ _FAULTS = {"split": 5, "heal": 1, "cut": 2, "reload": 1, "loss": 1, "stop": 1, "
 _WEIGHTS = {
     "regrouping": {"split": 5, "heal": 1},
     "faults": _FAULTS | {"stall": 1, "call": 1, "cancel": 1},
-    "starts": _FAULTS | {"stall": 1, "call": 1, "cancel": 1, "restart": 4, "start": 3, "replace": 2},
+    "starts": _FAULTS
+    | {"stall": 1, "call": 1, "cancel": 1, "restart": 4, "start": 3, "replace": 2, "mass": 2},
+    "restarts": _FAULTS | {"split": 3, "stall": 1, "call": 1, "restart": 2, "start": 1, "mass": 14},
     "calls": _FAULTS | {"split": 2, "stall": 1, "call": 14, "cancel": 3, "restart": 2, "start": 1},
 }
 """How often each scenario draws each kind of step."""
@@ -62,6 +64,8 @@ class Storm:
         self._rng, self._case, self._scenario = rng, case, scenario
         self._up, self._hosts = list(case.hosts), case.machines
         self._replaced = ""
+        self._listed = case.seeds
+        self._sides: tuple[str, ...] = ()
 
     def draw(self) -> Iterator[Step]:
         rng, weights = self._rng, _WEIGHTS[self._scenario]
@@ -81,8 +85,9 @@ class Storm:
         slot = rng.choice(self._up)
         match kind:
             case "split":
-                yield Split(draw_sides(rng, self._hosts), draw_firewall(rng))
+                yield self._split()
             case "heal":
+                self._sides = ()
                 yield from (Split(), Loss(0))
             case "cut":
                 yield self._draw_cut()
@@ -98,6 +103,8 @@ class Storm:
                 yield Cancel(self._draw_slots())
             case "restart":
                 yield from (End(slot, rng.choice(["stop", "crash"])), Start(slot, rng.random() < 0.85))
+            case "mass":
+                yield from self._restart_hosts()
             case "start":
                 second = "".join(workers_of(self._hosts)).upper()
                 spare = [one for one in self._case.hosts + second + NEW_HOSTS[:3] if one not in self._up]
@@ -107,6 +114,30 @@ class Storm:
                 yield from self._replace(slot.lower())
             case _:
                 yield from self._end(slot, kind)
+
+    def _split(self) -> Split:
+        self._sides = draw_sides(self._rng, self._hosts)
+        return Split(self._sides, draw_firewall(self._rng))
+
+    def _restart_hosts(self) -> Iterator[Step]:
+        """End all processes of some listed hosts, of one side, or of the cluster. Most of them start again."""
+        rng = self._rng
+        listed = "".join(rng.sample(self._listed, rng.randint(1, len(self._listed))))
+        hosts = rng.choice([listed, listed, self._listed, self._hosts, *self._sides * 2])
+        if not (slots := [slot for slot in self._up if slot.lower() in hosts]):
+            return
+        if rng.random() < 0.2:  # the others then still hold their leases
+            yield self._split()
+        self._up = [slot for slot in self._up if slot not in slots]
+        yield End("".join(slots), rng.choice(["stop", "crash", "crash", "vanish"]))
+        if rng.random() < 0.15:
+            yield self._split()
+        yield Wait(rng.choice([0, 0, 0.5, 5, 35]))
+        count = len(slots) if rng.random() < 0.75 else rng.randint(1, len(slots))
+        for slot in rng.sample(slots, count):
+            yield self._start(slot)
+            if rng.random() < 0.2:
+                yield Wait(rng.choice([0.3, 2, 4]))
 
     def _draw_cut(self) -> Cut:
         rng = self._rng
@@ -139,4 +170,6 @@ class Storm:
     def _replace(self, host: str) -> Iterator[Step]:
         if host not in SEEDS and (ending := self._end(host, "vanish")):
             self._replaced += host
-            yield from (*ending, Wait(self._rng.choice([0, 5, 20])), self._start(self._new_host(), host))
+            successor = self._new_host()
+            self._listed = self._listed.replace(host, successor)
+            yield from (*ending, Wait(self._rng.choice([0, 5, 20])), self._start(successor, host))
