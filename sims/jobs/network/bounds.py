@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from sims.jobs.network.cases import End, NetworkCase, Start
-from sims.jobs.plain.bounds import handover, held, reunion
+from sims.jobs.plain.bounds import LEASE_PERIODS, handover, held, reunion
 from sims.jobs.plain.cases import Work
 
 RETIRE_PERIODS = 60
@@ -13,6 +13,20 @@ REPLACEMENT_PERIODS = 120
 PAIR_REPLACEMENT_PERIODS = 70
 SETTLING_PERIODS = 8
 """Probe periods beyond the hold time for which a replacement is up before the next machine goes off."""
+
+
+def time_to_be_found(case: NetworkCase) -> float:
+    """How long a founder waits if no listed host is silent: two of the members' attempts to find a seed.
+
+    It is less than a reunion, so `plain.formation` and `recovery` have room for it.
+    """
+    return 2 * 1.4 * min(4 * case.config.join_retry, case.config.seed_interval)
+
+
+def hold_time(case: NetworkCase, host: str) -> float:
+    """How long a host's runs outlast a cut. Its founders wait as long if some listed hosts are silent."""
+    config = case.config_of(host)
+    return LEASE_PERIODS * config.probe_period + config.drain_timeout
 
 
 def retirement(case: NetworkCase) -> float:
@@ -61,6 +75,9 @@ def recovery(case: NetworkCase, work: Work) -> float:
 
     Its nodes meet, probe every process at their worst health score, outwait the longest suspicion, and then
     the claims. A shard that is being cancelled just then needs its cleanup and another handover.
+
+    The founding adds nothing: its wait for silent hosts is no longer than that for the claims, and runs at
+    the same time.
     """
     config = case.config
     processes = len(case.hosts) + sum(isinstance(step, Start) for step in case.steps)

@@ -101,6 +101,8 @@ class NetworkCluster(Cluster):
         self._slots: dict[str, Peer] = {}
         self._seeds = {slot: slot for slot in case.seeds}
         """The first holder of each seed's name, by the slot that has it now."""
+        self._lists: list[tuple[float, frozenset[str]]] = []
+        """The addresses of the listed hosts, each time that a process starts."""
         self._stalls: dict[str, trio.CancelScope] = {}
 
     async def _play(self) -> None:
@@ -122,7 +124,7 @@ class NetworkCluster(Cluster):
         case, network = self.case, self._network
         network.closed_to_tcp = {network.address(one.host): one.tcp for one in case.special if one.tcp}
         for slot in case.seeds:
-            network.name(f"seed-{slot}", self._public_host(slot))
+            network.name(f"seed-{slot}", self.public_host(slot))
         for slot in case.hosts:
             await self._take(Start(slot, is_calling=slot not in case.not_calling))
         self.formed = await self._settle(lambda *both: formation(*both) + case.cleanup, watch=0)
@@ -142,6 +144,34 @@ class NetworkCluster(Cluster):
                     await self._take(Start(slot))
         self.recovered = await self._await_runs(case.machines)
 
+    # History.
+
+    def first_run_of(self, peer: Peer) -> float:
+        return min((run.started for run in self.runs if run.member is peer), default=inf)
+
+    def listed_at(self, time: float) -> frozenset[str]:
+        """Return the addresses to which the seeds' names led."""
+        return next(listed for since, listed in reversed(self._lists) if since <= time)
+
+    def changes(self, began: float, ended: float) -> list[float]:
+        """Return the start of an interval, and the times in it at which a process or a link changed."""
+        times = {time for peer in self.peers for time in (peer.born, peer.stopping)}
+        times |= {start for links in (self.links, self.rejections) for (start, _), _ in links.phases()}
+        return [began, *sorted(time for time in times if began < time <= ended)]
+
+    def reached(self, host: str, time: float) -> set[str]:
+        """Return the machines that were switched on, and from which news could reach a host."""
+        latest = {peer.host: peer for peer in self.peers if peer.born <= time}
+        vanished = {
+            peer.host: peer.stopping for peer in self.peers if peer.has_vanished and peer.stopping <= time
+        }
+        switched_on = {one for one, peer in latest.items() if peer.born >= vanished.get(one, -inf)}
+        return switched_on & self.links.side_of(host, time, time)
+
+    def rejecting(self, host: str, time: float) -> set[str]:
+        """Return the hosts whose ports a firewall reported to this one as closed."""
+        return {cut[1] for cut in self.rejections.cuts_at(time) if cut[0] == host}
+
     # Observation.
 
     def _is_balanced(self, case: Case, work: Work) -> bool:
@@ -158,20 +188,30 @@ class NetworkCluster(Cluster):
         return is_covered and all(run.cancelled == inf for run in runs)
 
     def _majority(self) -> set[str]:
-        """Return the side, if any, that has a worker, a seed, and more than half of all votes."""
+        """Return the side, if any, that can found, and has a worker, a seed and most of all votes."""
         case, up = self.case, {peer.host for peer in self._slots.values()}
         if case.promise == "replacement":
             return up
-        voters = set(map(self._public_host, case.machines))
+        voters = set(map(self.public_host, case.machines))
         for host in sorted({peer.host for peer in self._slots.values() if peer.is_worker}):
             side = up & self.links.side_of(host, now(), now())
             peers = [peer for peer in self._slots.values() if peer.host in side]
             # Without a seed, processes that have never met cannot find each other.
             can_meet = any(peer.is_seed for peer in peers) or all(peer.born < self.began for peer in peers)
-            votes = {self._public_host(one) for one in side if self._has_vote(one, side)}
-            if 2 * len(votes) > len(voters) and can_meet:
+            votes = {self.public_host(one) for one in side if self._has_vote(one, side)}
+            if 2 * len(votes) > len(voters) and can_meet and self._can_found(host, peers):
                 return side
         return set()
+
+    def _can_found(self, host: str, peers: list[Peer]) -> bool:
+        """Without a founded caller, a side must wait while half or more of the listed hosts are silent.
+
+        It sees just what a restarted minority sees, whose jobs still run elsewhere.
+        """
+        is_founded = any(peer.first_call < self.began or self.first_run_of(peer) < inf for peer in peers)
+        responsive = self.reached(host, now()) | self.rejecting(host, now())
+        listed = self.listed_at(now())
+        return is_founded or 2 * len(listed.intersection(map(self.public_host, responsive))) > len(listed)
 
     def _has_vote(self, host: str, side: set[str]) -> bool:
         """A NAT address helps to take over only if all of its processes are on this side."""
@@ -205,12 +245,12 @@ class NetworkCluster(Cluster):
 
     # The application.
 
-    def _public_host(self, host: str) -> str:
+    def public_host(self, host: str) -> str:
         nat = self.case.machine(host).nat
         return f"192.0.2.{nat}" if nat else self._network.address(host)
 
     def _fixed_port(self, slot: str) -> int:
-        """Return a port that is unique among the slots if any could share an address, unless it has a door."""
+        """Return a port that is unique among the slots if any could share an address. Doors need 7946."""
         has_nat = any(machine.nat for machine in self.case.special)
         is_default = not has_nat or self.case.machine(slot.lower()).fixed_ports != "all"
         return SEED_PORT if is_default else FORWARDED_PORTS + self.case.slots.index(slot)
@@ -230,7 +270,8 @@ class NetworkCluster(Cluster):
         machine = case.machine(host)
         if step.replaces in self._seeds:
             self._seeds[slot] = self._seeds.pop(step.replaces)
-            network.name(f"seed-{self._seeds[slot]}", self._public_host(host))
+            network.name(f"seed-{self._seeds[slot]}", self.public_host(host))
+        self._lists.append((now(), frozenset(map(self.public_host, self._seeds))))
         is_seed = slot in self._seeds
         port = SEED_PORT + 1 + number
         if machine.fixed_ports == "none" or (machine.fixed_ports == "seed" and not is_seed):
@@ -248,8 +289,8 @@ class NetworkCluster(Cluster):
             "join_timeout": JOIN_TIMEOUT,
         }
         if machine.nat:
-            network.forward(self._public_host(host), address)
-            options["advertise"] = f"{self._public_host(host)}:{port}"
+            network.forward(self.public_host(host), address)
+            options["advertise"] = f"{self.public_host(host)}:{port}"
         name = f"{slot}{number}"
         peer = Peer(host, name, port=port, library=library, is_seed=is_seed, is_calling=step.is_calling)
         self._slots[slot] = peer

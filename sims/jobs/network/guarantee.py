@@ -13,6 +13,7 @@ from sims.harness.runs import overlapping
 from sims.jobs.network.bounds import retirement
 from sims.jobs.network.cluster import NetworkCluster, Peer
 from sims.jobs.network.overlaps import Overlap
+from sims.jobs.network.starts import founders_of, is_misled, uninformed_callers, uninformed_runners
 from sims.jobs.plain.bounds import held, reunion
 from sims.jobs.plain.cluster import JobRun
 
@@ -47,14 +48,21 @@ def _is_owner_prompt(overlap: Overlap) -> bool:
 
 
 def _is_start_informed(overlap: Overlap) -> bool:
-    """Each process that first called during the fault, and has run the shard, could learn of the workers.
+    """Each new caller that has run the shard could learn of the workers, or the founding rule had to stop it.
 
-    Whoever has seen the run of an uninformed process may succeed it, so the shard's later runs count too.
+    The rule cannot stop it in two cases, as seen from the caller or from a process whose word could reach it:
+
+    - More than half of the listed hosts had lost their memory while they were cut off from the running
+      workers, or looked empty: their ports were closed, or a firewall rejected the traffic.
+    - Fewer than half were silent, and the cut-off owner's hold time exceeds the founder's own.
+
+    If a listed host was silent throughout, neither excuses a run within the founder's hold time of its start.
     """
-    cluster, new = overlap.cluster, overlap.new
-    uninformed = _uninformed_processes(cluster, overlap.since - reunion(cluster.case))
-    runs = cluster.runs_of(new.work, new.shard)
-    return not any(run.member in uninformed and run.started <= new.started for run in runs)
+    return not any(
+        is_misled(overlap, founder, caller)
+        for caller in uninformed_runners(overlap)
+        for founder in founders_of(overlap, caller)
+    )
 
 
 def _are_voters_stable(overlap: Overlap) -> bool:
@@ -70,7 +78,7 @@ def _is_upgraded(overlap: Overlap) -> bool:
     """
     origins = [earlier for earlier in overlaps(overlap.cluster) if earlier.new is overlap.old]
     concerned = (peers for one in (overlap, *origins) for peers in one.hazards.values())
-    return not any(peer.is_old for peers in concerned for peer in peers)
+    return not any(peer.is_old for peers in concerned for peer in peers) and not _has_old_founder(overlap)
 
 
 ASSUMPTIONS: dict[str, Callable[[Overlap], bool]] = {
@@ -81,29 +89,10 @@ ASSUMPTIONS: dict[str, Callable[[Overlap], bool]] = {
 }
 
 
-def _uninformed_processes(cluster: NetworkCluster, since: float) -> list[Peer]:
-    """Return the new callers that no informed caller, and no lasting seed, could tell of the others."""
-    uninformed: list[Peer] = []
-    for peer in sorted(cluster.peers, key=lambda one: one.first_call):
-        if max(since, cluster.began) <= peer.first_call <= cluster.ended:
-            starts = [run.started for run in cluster.runs if run.member is peer]
-            until = min([peer.first_call + reunion(cluster.case), *starts])
-            has_informant = any(
-                _knows_workers(cluster, other, peer.first_call)
-                and until < other.stopping
-                and other not in uninformed
-                and cluster.links.were_linked(peer.host, other.host, peer.first_call, until)
-                for other in cluster.peers
-            )
-            if not has_informant:
-                uninformed.append(peer)
-    return uninformed
-
-
-def _knows_workers(cluster: NetworkCluster, peer: Peer, time: float) -> bool:
-    """Return whether a process had called by this time, or was the seed of a caller before the faults."""
-    had_caller = any(other.first_call < cluster.began for other in cluster.peers)
-    return peer.first_call < time or (peer.is_seed and peer.born < cluster.began and had_caller)
+def _has_old_founder(overlap: Overlap) -> bool:
+    """Return whether an uninformed caller without the founding rule ran the shard, or could vouch."""
+    founders = (peer for caller in uninformed_runners(overlap) for peer in founders_of(overlap, caller))
+    return any(peer.is_old for peer in set(founders).intersection(uninformed_callers(overlap)))
 
 
 def _has_new_hosts(cluster: NetworkCluster, old: JobRun, new: JobRun, since: float) -> bool:

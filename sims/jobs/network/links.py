@@ -36,6 +36,9 @@ class Links:
             if start <= ended and began < end:
                 yield (start, end), cuts
 
+    def cuts_at(self, time: float) -> Cuts:
+        return next(cuts for _, cuts in self.phases(time, time))
+
     def were_linked(self, one: str, other: str, began: float, ended: float) -> bool:
         """Return whether two hosts could talk directly, throughout an interval."""
         return all(cuts.isdisjoint([one + other, other + one]) for _, cuts in self.phases(began, ended))

@@ -120,7 +120,7 @@ class Storm:
         return Split(self._sides, draw_firewall(self._rng))
 
     def _restart_hosts(self) -> Iterator[Step]:
-        """End all processes of some listed hosts, of one side, or of the cluster. Most of them start again."""
+        """End all processes of some listed hosts, of one side, or of the cluster. Most start again."""
         rng = self._rng
         listed = "".join(rng.sample(self._listed, rng.randint(1, len(self._listed))))
         hosts = rng.choice([listed, listed, self._listed, self._hosts, *self._sides * 2])
