@@ -96,7 +96,10 @@ def _has_old_founder(overlap: Overlap) -> bool:
 
 
 def _has_new_hosts(cluster: NetworkCluster, old: JobRun, new: JobRun, since: float) -> bool:
-    """Return whether one owner's side had half of the hosts, apart from new ones on the other's side."""
+    """Return whether one owner's side had half of the hosts, apart from new ones on the other's side.
+
+    A host that the owner could reach ever since its start is no such host, because both sides count it.
+    """
     began = new.started - held(cluster.case, new.work)
     for keeper, taker in (old, new), (new, old):
         side = cluster.links.side_of(keeper.host, began, new.started)
@@ -105,7 +108,9 @@ def _has_new_hosts(cluster: NetworkCluster, old: JobRun, new: JobRun, since: flo
         added = {
             peer.host
             for peer in recent
-            if peer.host in others - {keeper.host} and _is_new_voter(cluster, peer, keeper.host, since)
+            if peer.host in others
+            and not cluster.links.were_linked(peer.host, keeper.host, peer.joined, new.started)
+            and _is_new_voter(cluster, peer, keeper.host, since)
         }
         voters = {peer.host for peer in recent if new.started < peer.stopping} - added
         if added and 2 * len(side & {peer.host for peer in recent}) >= len(voters):
