@@ -23,7 +23,11 @@ OUTSIDE = {
     "slow cleanup": ("prompt owner", replace(TRIO, steps=CUT_OFF, cleanup=20)),
     "start while cut off": (
         "informed start",
-        replace(PAIR, steps=(Split(("a",)), Wait(5), End("a"), Start("a"), Wait(15))),
+        replace(PAIR, seeds="a", steps=(Split(("a",)), Wait(5), End("a"), Start("a"), Wait(15))),
+    ),
+    "start while the only other worker stalls": (
+        "informed start",
+        replace(PAIR, seeds="a", steps=(Stall("b", 4.9, gap=60), End("a"), Start("a"), Wait(10))),
     ),
     "new hosts": ("stable voters", replace(PAIR, steps=(Split(("ax",)), Wait(10), Start("x"), Wait(35)))),
     "late regrouping": (

@@ -32,7 +32,7 @@ def uninformed_callers(overlap: Overlap) -> list[Peer]:
                 _knows_workers(cluster, other, peer.first_call)
                 and until < other.stopping
                 and other not in uninformed
-                and cluster.links.were_linked(peer.host, other.host, since, until)
+                and _was_in_reach(cluster, other.host, peer.host, since, until)
                 for other in cluster.peers
             )
             if not has_informant:
@@ -94,6 +94,14 @@ def _fault_began(overlap: Overlap) -> float:
     return max(overlap.since - reunion(cluster.case), cluster.began)
 
 
+def _was_in_reach(cluster: NetworkCluster, host: str, founder_host: str, since: float, until: float) -> bool:
+    """Return whether a host could contact a founder. One stall that takes most of the wait prevents that."""
+    stalls = cluster.episodes_of(host, ["stall"])
+    longest = max((min(one.ended, until) - max(one.began, since) for one in stalls), default=0.0)
+    is_awake = longest <= time_to_be_found(cluster.case) / 2
+    return is_awake and cluster.links.were_linked(founder_host, host, since, until)
+
+
 def _knows_workers(cluster: NetworkCluster, peer: Peer, time: float) -> bool:
     """Return whether a process had called by this time, or was the seed of a caller before the faults."""
     had_caller = any(other.first_call < cluster.began for other in cluster.peers)
@@ -103,5 +111,5 @@ def _knows_workers(cluster: NetworkCluster, peer: Peer, time: float) -> bool:
 def _keeps_memory(cluster: NetworkCluster, peer: Peer, owners: Collection[str], until: float) -> bool:
     """Return whether a seed or a caller was not cut off from these hosts at its start."""
     found_by = peer.born + time_to_be_found(cluster.case)
-    was_found = all(cluster.links.were_linked(peer.host, host, peer.born, found_by) for host in owners)
+    was_found = all(_was_in_reach(cluster, host, peer.host, peer.born, found_by) for host in owners)
     return (peer.is_seed or peer.first_call < until) and (peer.born < cluster.began or was_found)
