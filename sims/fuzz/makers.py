@@ -51,6 +51,8 @@ from gossipgroups.protocol.wire.messages import (
     BusyReport,
     Cookie,
     Entry,
+    ForgetHosts,
+    FoundingState,
     Gone,
     Hashes,
     Interval,
@@ -202,6 +204,10 @@ def _node_ids(rng: Rng) -> list[NodeId]:
     return rng.sample(IDS, rng.randrange(3))
 
 
+def _hosts(rng: Rng) -> list[bytes]:
+    return [rng.choice([b"10.0.0.2", b"", rng.randbytes(8)]) for _ in range(rng.randrange(3))]
+
+
 def _cursor(rng: Rng) -> bytes:
     return rng.choice((b"", _node_id(rng)))
 
@@ -321,6 +327,8 @@ _SECTIONS: tuple[Callable[[Rng], Section], ...] = (
     lambda rng: AskAbsent(_cursor(rng), rng.randrange(2), _node_ids(rng)),
     _absent,
     lambda rng: AskPadding(),
+    lambda rng: FoundingState(*(rng.randrange(2) for _ in range(4)), _hosts(rng), _hosts(rng)),
+    lambda rng: ForgetHosts(_hosts(rng)),
     lambda rng: Padding(rng.randbytes(rng.choice((0, 1, 200)))),
 )
 

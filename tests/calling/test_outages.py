@@ -196,7 +196,9 @@ async def test_restart_ends_the_wait(world):
 
 
 @simulated
-async def test_closed_port_ends_the_wait(world):
+async def test_closed_port_ends_the_wait(world, monkeypatch):
+    # Each interval has only an even chance of a ping to the dead node.
+    monkeypatch.setattr(world_module, "URL", f"{world_module.URL}&reach_interval=0.2")
     world.serve("a")
     world.later(FAULT_AT, world.network.partition, {"a"})
     world.later(FAULT_AT + 1, world.network.crash, "a")

@@ -65,7 +65,7 @@ def test_corpus_covers_all_peer_section_types() -> None:
         # Apart from NotMe, these are exchanged only with observers.
         section
         for section in SECTIONS
-        if section.__name__ in ("NotMe", "AskAddress", "YourAddress", "AskGone", "Gone")
+        if section.__name__ in ("NotMe", "AskAddress", "YourAddress", "AskGone", "Gone", "ForgetHosts")
         or section.__name__ in ("AskPadding", "Padding")  # only a long download under churn sends these
     }
     assert Path(__file__).parents[1] / "corpus" / "payloads.txt" == CORPUS_PATH

@@ -464,6 +464,7 @@ def test_release_reproduces_its_baseline(release, commit, cluster):
 def test_first_request_of_a_new_node_survives_two_lost_datagrams(monkeypatch):
     # The advertised version, timeout and flag change every digest, and so act like another seed.
     monkeypatch.setattr("gossipgroups.protocol.registers._IS_FORWARDED", 0)
+    monkeypatch.setattr("gossipgroups.discovery.seeds.has_door", lambda seed: False)
     monkeypatch.setattr(node, "PROTOCOL", 0x1C)
     monkeypatch.setattr("gossipgroups.protocol.registers.OLDEST_PROTOCOL", 0x1C)
     monkeypatch.setattr(node, "encode_silent_timeout", lambda seconds: None)

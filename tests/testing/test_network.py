@@ -320,6 +320,7 @@ async def test_crashed_member_leaves_and_can_rejoin(
     network = agents.network
     await agents.start(*HOSTS)
     await agents.expect_members(*HOSTS)
+    await trio.sleep(2)  # until the first seed has joined too, and stops trying the closed doors
     network.tally.clear()
     since = trio.current_time()
     network.crash("h3", silent=silent)

@@ -176,9 +176,18 @@ class SeedList:
         return [host for host, seeds in self.by_host().items() if not any(map(self._has_node, seeds))]
 
     @property
-    def misses_daemon(self) -> bool:
-        """Whether a node has gone from a default port. Its successor may not look for the doors."""
-        return not all(map(self.is_found, self._daemons))
+    def may_lead_to_stranger(self) -> bool:
+        """Whether a new seed could start at some address without this node noticing.
+
+        That includes an alias, and a default port whose node has gone: its successor may know no doors.
+        """
+        others = (
+            seed for seeds in self.by_host().values() for seed in seeds if seed not in self._own_addresses
+        )
+        is_open = (
+            not (self._is_live(seed) or self._is_spare(seed, looks_for_daemons=False)) for seed in others
+        )
+        return any(is_open) or not all(map(self.is_found, self._daemons))
 
     def ports_in_use(self) -> set[int]:
         """Return the ports at which this view has seeds. Others may be filtered, or another cluster's."""

@@ -70,7 +70,7 @@ async def test_waiters_learn_of_the_return_although_the_owner_dies_after_it(clus
 
 @pytest.mark.long
 async def test_lost_waiter_delays_the_result_only_briefly(cluster, autojump_clock):
-    migration = Migration(cluster, 12)
+    migration = Migration(cluster, 16)  # it ends a second after the loss
     await cluster.start("a", migration.call, wait=8)
     await cluster.start("b", migration.call, wait=10)
     cluster.processes.kill("b", silent=True)

@@ -72,8 +72,10 @@ def test_idle_bound_holds_after_all_members_have_raised():
 @pytest.mark.stored_output
 @pytest.mark.xfail(
     reason="after all owners of an old cluster have restarted together, a successor whose clock is hours "
-    "behind can draw its token before it has seen an earlier one",
+    "behind can draw its token before it has seen an earlier one. No rule prevents that, although "
+    "this schedule no longer shows it",
     raises=AssertionError,
+    strict=False,
 )
 def test_tokens_grow_if_owners_with_different_clocks_restart_together():
     case = Case(
