@@ -21,6 +21,7 @@ from gossipgroups.protocol.quorum.lease import LEASE_PERIODS
 from gossipgroups.protocol.quorum.peers import Peers
 from gossipgroups.protocol.quorum.standing import Absence, ClaimRecords, Tally
 from gossipgroups.protocol.quorum.workers import Workers
+from gossipgroups.protocol.registers import has_forwarded_flag
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.status import Status
 
@@ -122,8 +123,12 @@ class Electorate:
 
     def _forwarding_hosts(self, node_ids: Iterable[NodeId]) -> set[str]:
         """Return the hosts that have a live node, and that forward a port to one of these nodes."""
-        known = filter(None, map(self._state.replica.nodes.get, node_ids))
-        return {node.address.host for node in known if node.is_forwarded and node.address.host in self._hosts}
+        nodes, hosts = self._state.replica.nodes, set[str]()
+        for node_id in node_ids:
+            node = nodes.get(node_id)  # a new process has no register of the absent nodes that it has adopted
+            if has_forwarded_flag(node_id) if node is None else node.is_forwarded:
+                hosts.add((node or self.absent[node_id]).address.host)
+        return {host for host in hosts if host in self._hosts}
 
     def _drop_accounted_for(self) -> None:
         live, nodes = self._state.live, self._state.replica.nodes

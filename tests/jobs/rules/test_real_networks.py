@@ -37,6 +37,11 @@ CASES = {
         steps=(Cancel("abc"), Wait(5), Split(("a",)), Wait(100), Call("abc"), Wait(30)),
         special=tuple(Machine(host, nat=1) for host in "abc"),
     ),
+    "new process beside a cut-off machine behind its NAT address": replace(
+        TRIO,
+        steps=(Split(("b",)), Wait(10), End("a"), Start("a"), Wait(35)),
+        special=(Machine("a", nat=1), Machine("b", nat=1)),
+    ),
     "owner with a slower preset": replace(TRIO, steps=CUT_OFF, special=(Machine("a", preset="wan"),)),
     "owner with a longer drain_timeout": replace(
         TRIO,
