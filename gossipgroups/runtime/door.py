@@ -1,7 +1,10 @@
-"""Holds the cluster's door (`discovery/doors.py`), if the seeds name this host and no other process holds it.
+"""Holds the cluster's door (`discovery/doors.py`) on this host, unless another process holds it.
 
 The door is a second socket, which the node never advertises. To a newcomer, it is an alias of that node
 (`protocol/joining/seeds.py`). Every node with an ephemeral port competes for it.
+
+On a listed host, the door makes the node a seed from its start. Elsewhere the node takes it once it has
+joined, because the host may be listed at any time, and a DNS cache can hide that from the node itself.
 """
 
 from __future__ import annotations
@@ -9,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from ipaddress import ip_address
+from math import inf
 
 import trio
 
@@ -21,6 +25,9 @@ from gossipgroups.settings.url import parse_endpoint
 from gossipgroups.transport.network import Network
 from gossipgroups.transport.udp.advertise import has_address, is_loopback
 from gossipgroups.transport.udp.interface import Datagrams
+
+MIN_RETRY = 0.05
+"""Seconds between attempts to take the door, however often nodes come and go."""
 
 
 class Door:
@@ -42,8 +49,8 @@ class Door:
         self._socket: Datagrams | None = None
         self._strangers: set[Address] = set()
         """The senders of this turn's datagrams to the door, unless they are members."""
-        self._wait = trio.CancelScope()
-        self._live_version = -1
+        self._may_be_free = trio.Event()
+        self._last_view = -1, False
 
     @property
     def is_listed(self) -> bool:
@@ -70,21 +77,26 @@ class Door:
     async def keep(self, receive: Callable[[Door, Datagrams], None]) -> None:
         """Pass on what arrives at the door, and take the door over when its holder has gone."""
         config = self._node.config
-        while self._may_hold:
-            with trio.CancelScope() as self._wait, suppress(trio.ClosedResourceError):
-                await self._take()
-                while (socket := self._socket) is not None:
-                    await socket.readable()
-                    receive(self, socket)
-                if not self._own:
-                    await trio.sleep_forever()
-                # `on_turn` notices the exit of a member sooner.
-                await trio.sleep(config.seed_interval if self._node.joined else config.join_retry)
+        while self._may_hold and self._socket is None:
+            await trio.sleep(MIN_RETRY)
+            # `on_turn` notices only the exit of a member.
+            patience = config.seed_interval if self._node.joined else config.join_retry
+            with trio.move_on_after(patience if self._own else inf):
+                await self._may_be_free.wait()
+            self._may_be_free = trio.Event()
+            await self._take()
+        with suppress(trio.ClosedResourceError):
+            while (socket := self._socket) is not None:
+                await socket.readable()
+                receive(self, socket)
 
     def close(self) -> None:
         """Release the door for good. Do so before the leave, upon which the others try to take it."""
         self._may_hold = False
-        self._release()
+        if self._socket is not None:
+            self._socket.close()
+            self._socket = None
+            self._node.hold_doors(())
 
     def follow_seeds(self) -> None:
         """Notice that the seeds have begun or ceased to name this host."""
@@ -95,15 +107,19 @@ class Door:
         own = tuple(
             door for door in sorted(doors) if (door in self._own if door in known else self._is_here(door))
         )
-        if own != self._own:
-            self._own = own
-            self._release()
+        self._own = own
+        if self._socket is None:
+            self._may_be_free.set()
+        else:
+            self._node.hold_doors(own)
 
     def on_turn(self) -> None:
-        """Try again if a node has come or gone."""
-        if self._own and self._socket is None and self._live_version != self._node.state.live.version:
-            self._live_version = self._node.state.live.version
-            self._wait.cancel()
+        """Try again if a node has come or gone, or this one has joined."""
+        if self._socket is None and self._doors:
+            view = self._node.state.live.version, self._node.joined
+            if view != self._last_view:
+                self._last_view = view
+                self._may_be_free.set()
 
     @contextmanager
     def answering(self, senders: Iterable[Address]) -> Iterator[None]:
@@ -118,23 +134,18 @@ class Door:
     def socket_for(self, address: Address) -> Datagrams | None:
         """Return the door's socket if a datagram to this address must come from it.
 
-        That includes the other doors. Two holders then look for each other with the same pair of ports, which
-        a stateful firewall admits. Otherwise one that rejects would make every host look empty to the others.
+        On a listed host, that includes the other doors. Two holders then look for each other with the same
+        pair of ports, which a stateful firewall admits. Otherwise one that rejects would make every host look
+        empty to the others.
         """
-        return self._socket if address in self._doors or address in self._strangers else None
+        is_between_doors = bool(self._own) and address in self._doors
+        return self._socket if is_between_doors or address in self._strangers else None
 
     async def _take(self) -> None:
-        if self._may_hold and self._own and self._socket is None:
+        if self._may_hold and self._doors and (self._own or self._node.joined):
             with suppress(OSError):
                 self._socket = await self._network.bind(self._bound._replace(port=self._port))
                 self._node.hold_doors(self._own)
-
-    def _release(self) -> None:
-        if self._socket is not None:
-            self._socket.close()
-            self._socket = None
-            self._node.hold_doors(())
-        self._wait.cancel()
 
     def _is_here(self, door: Address) -> bool:
         if not ip_address(self._bound.host).is_unspecified:

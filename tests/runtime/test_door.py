@@ -120,15 +120,14 @@ async def test_entry_for_the_siblings_is_renewed_before_it_looks_stale(autojump_
             nursery.cancel_scope.cancel()
 
 
-async def test_door_follows_the_list(autojump_clock, network):
+async def test_member_is_found_although_its_own_lookup_does_not_list_its_host(autojump_clock, network):
     with network:
-        network.name("pods", network.address("listed"))
         async with trio.open_nursery() as nursery:
-            await start(nursery, network, "listed", "old", seeds=["pods"])
-            await start(nursery, network, "other", "successor", seeds=["pods"])
-            network.name("pods", network.address("other"))
-            await trio.sleep(35)
-            assert {
-                address.host for address in network._udp.sockets if address.port == door_port("default")
-            } == {network.address("other")}
+            _, old = await start(nursery, network, "listed", "old")
+            await start(nursery, network, "other", "successor")
+            await trio.sleep(1)
+            old.cancel()
+            await trio.sleep(1)
+            new, _ = await start(nursery, network, "listed", "new", seeds=["other"])
+            assert {node.name for node in new.nodes() if node.status.live} == {"successor", "new"}
             nursery.cancel_scope.cancel()

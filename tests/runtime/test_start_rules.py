@@ -140,10 +140,10 @@ def test_last_lookup_cannot_make_a_seed_need_one():
     [
         (SEEDS, JOINED, []),
         (BACKGROUND, as_seed(JOINED), []),
-        (BACKGROUND, JOINED, [Stage.SEED, Stage.OTHER_PEERS, Stage.OLD_MEMBERS]),
+        (BACKGROUND, JOINED, [Stage.SEED, Stage.OTHER_PEERS]),
     ],
 )
-def test_only_a_background_start_that_needs_a_seed_waits_for_old_members(policy, status, stages):
+def test_only_a_background_start_that_needs_a_seed_has_further_stages(policy, status, stages):
     decision, seen = begin(policy, 0.0, TIMEOUT), []
     while isinstance(decision := decide(status, policy, 0.0, decision), Wait):
         seen.append(decision.stage)

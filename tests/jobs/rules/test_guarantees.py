@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 from gossipgroups import Majority
 from gossipgroups.jobs.rules.claimant import Claimant
 from gossipgroups.jobs.rules.majority import MajorityClaimant
-from gossipgroups.jobs.runtime import table
 from gossipgroups.jobs.runtime.table import JobTable
+from gossipgroups.protocol.quorum.founding import Founding
 from gossipgroups.testing import BadLines, Crash, Partition, Pause, Resume, Schedule, Start, Stop, Wait
 from gossipgroups.testing.strategies import PATIENT
 from tests.jobs.rules.guarantees import CLEANUP, cases, check_handover, check_majority, check_no_overlap
@@ -88,7 +88,7 @@ RULES = {
         (check_no_overlap, Workload(shards=7, stops_under_jobs=True), [Stop("a")]),
     ),
     "sole seed waits to be found": (
-        (table._may_be_seed, "port != 0", "False"),
+        (Founding.begin_again, "False, -inf", "True, inf"),
         (check_no_overlap, Workload(shards=7, has_one_seed=True), [Stop("a"), Start("a"), Wait(8)]),
     ),
     "hand over the surplus": (
