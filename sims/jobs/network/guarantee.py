@@ -98,7 +98,8 @@ def _has_old_founder(overlap: Overlap) -> bool:
 def _has_new_hosts(cluster: NetworkCluster, old: JobRun, new: JobRun, since: float) -> bool:
     """Return whether one owner's side had half of the hosts, apart from new ones on the other's side.
 
-    A host that the owner could reach ever since its start is no such host, because both sides count it.
+    A host that the owner could reach ever since its start is no such host, because both sides count it. Hosts
+    that share an address count once.
     """
     began = new.started - held(cluster.case, new.work)
     for keeper, taker in (old, new), (new, old):
@@ -112,8 +113,11 @@ def _has_new_hosts(cluster: NetworkCluster, old: JobRun, new: JobRun, since: flo
             and not cluster.links.were_linked(peer.host, keeper.host, peer.joined, new.started)
             and _is_new_voter(cluster, peer, keeper.host, since)
         }
-        voters = {peer.host for peer in recent if new.started < peer.stopping} - added
-        if added and 2 * len(side & {peer.host for peer in recent}) >= len(voters):
+        staying = {peer.host for peer in recent if new.started < peer.stopping} - added
+        votes, voters = (
+            set(map(cluster.public_host, hosts)) for hosts in (side & {peer.host for peer in recent}, staying)
+        )
+        if added and 2 * len(votes) >= len(voters):
             return True
     return False
 
