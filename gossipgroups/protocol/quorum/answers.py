@@ -40,23 +40,21 @@ def empty_answer(after: bytes, config: Config) -> Absent:
 
 def founding_state(founding: Founding, *, has_jobs: bool) -> FoundingState:
     """Return the section that precedes a reply or a question. Only a node with jobs waits."""
-    awaited = founding.awaited if has_jobs else None
-    return FoundingState(
-        is_founded=int(founding.is_founded),
-        misses_sibling=int(founding.misses_sibling),
-        is_waiting=int(awaited is not None),
-        is_minority=int(awaited is not None and awaited.is_minority),
-        silent=[] if awaited is None else pack_hosts(awaited.silent),
-        occupied=[] if awaited is None else pack_hosts(awaited.occupied),
+    state = FoundingState(int(founding.is_founded), int(founding.misses_sibling), 0, 0, [], 0)
+    if not has_jobs or (awaited := founding.awaited) is None:
+        return state
+    return state._replace(
+        is_waiting=1,
+        is_minority=int(awaited.is_minority),
+        silent=pack_hosts(dict.fromkeys(awaited.occupied + awaited.silent)),
+        occupied=len(awaited.occupied),
     )
 
 
 def awaited_in(state: FoundingState) -> SeedHosts | None:
     """Return the hosts that the sender of this section waits for, if it does."""
-    if not state.is_waiting:
-        return None
-    silent, occupied = (tuple(map(decode_name, hosts)) for hosts in (state.silent, state.occupied))
-    return SeedHosts(silent, occupied, bool(state.is_minority))
+    silent = tuple(map(decode_name, state.silent))
+    return SeedHosts(silent, silent[: state.occupied], bool(state.is_minority)) if state.is_waiting else None
 
 
 def pack_hosts(hosts: Iterable[str]) -> list[bytes]:

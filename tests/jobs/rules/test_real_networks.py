@@ -39,8 +39,11 @@ CASES = {
     ),
     "new process beside a cut-off machine behind its NAT address": replace(
         TRIO,
-        steps=(Split(("b",)), Wait(10), End("a"), Start("a"), Wait(35)),
-        special=(Machine("a", nat=1), Machine("b", nat=1)),
+        hosts="abcs",
+        seeds="s",
+        jobs=(Work(shards=7),),
+        steps=(Split(("b",), "reset"), End("sa", "vanish"), Wait(5), Start("s"), Start("a"), Wait(35)),
+        special=tuple(Machine(host, nat=1) for host in "abs"),
     ),
     "owner with a slower preset": replace(TRIO, steps=CUT_OFF, special=(Machine("a", preset="wan"),)),
     "owner with a longer drain_timeout": replace(

@@ -34,7 +34,7 @@ nodes = st.builds(
 def test_pages_fit_a_datagram_and_carry_every_node(absent):
     full = {"exited": [bytes(8)] * MAX_EXITED, "vouches_for": pack_tags(tags_of(map(str, range(MAX_TAGS))))}
     hosts = pack_hosts(f"host-{number}.example" for number in range(100))
-    state = pack_section(FoundingState(0, 0, 1, 0, hosts, hosts))
+    state = pack_section(FoundingState(0, 0, 1, 0, hosts, 100))
     received, after, has_more = [], b"", True
     while has_more:
         packed = pack_section(
