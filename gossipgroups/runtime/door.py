@@ -31,15 +31,15 @@ MIN_RETRY = 0.05
 
 
 class Door:
-    """One node's claim to the door. `bound` is the address of its own socket."""
+    """One node's claim to the door. `main` is its own socket."""
 
     def __init__(
-        self, settings: Settings, seeds: NamedSeeds, network: Network, node: Node, bound: Address
+        self, settings: Settings, seeds: NamedSeeds, network: Network, node: Node, main: Datagrams
     ) -> None:
         self._seeds = seeds
         self._network = network
         self._node = node
-        self._bound = bound
+        self._main = main
         self._port = door_port(settings.cluster)
         _, bind_port = parse_endpoint(settings.bind, default_port=0)
         self._may_hold = bind_port == 0 and settings.advertise is None
@@ -100,9 +100,10 @@ class Door:
 
     def follow_seeds(self) -> None:
         """Notice that the seeds have begun or ceased to name this host."""
-        if (doors := self._seeds.doors) == self._doors:
+        may_be_early = not (self._own or self._node.joined)  # the machine may have got its address since
+        if (doors := self._seeds.doors) == self._doors and not may_be_early:
             return
-        known, self._doors = self._doors, doors
+        known, self._doors = {} if may_be_early else self._doors, doors
         self._node.use_doors(doors)
         own = tuple(
             door for door in sorted(doors) if (door in self._own if door in known else self._is_here(door))
@@ -144,11 +145,12 @@ class Door:
     async def _take(self) -> None:
         if self._may_hold and self._doors and (self._own or self._node.joined):
             with suppress(OSError):
-                self._socket = await self._network.bind(self._bound._replace(port=self._port))
+                self._socket = await self._network.bind(self._main.address._replace(port=self._port))
                 self._node.hold_doors(self._own)
 
     def _is_here(self, door: Address) -> bool:
-        if not ip_address(self._bound.host).is_unspecified:
-            return door.host == self._bound.host
-        is_same_family = (":" in door.host) == (":" in self._bound.host)
+        bound = self._main.address.host
+        if not ip_address(bound).is_unspecified:
+            return door.host == bound
+        is_same_family = (":" in door.host) == (":" in bound)
         return is_same_family and (is_loopback(door.host) or has_address(door.host))

@@ -24,8 +24,7 @@ class Siblings:
     def __init__(self, cluster: str, network: Network, node: Node) -> None:
         # Under a name of its own, or a program without seeds would join through it.
         name = f"door {door_port(cluster)} {cluster[:MAX_NAME_CHARACTERS]}"
-        # The local socket is in the same directory, and already warns if that is unusable.
-        self._directory = network.directory(name, is_quiet=True)
+        self._directory = network.directory(name, for_siblings=True)
         self._node = node
 
     async def find(self) -> tuple[Address, ...]:

@@ -82,6 +82,31 @@ async def test_daemon_can_start_beside_the_holder_and_joins_it(autojump_clock, n
             nursery.cancel_scope.cancel()
 
 
+async def test_holder_finds_a_restarted_daemon_that_knows_no_seed(autojump_clock, network):
+    with network:
+        async with trio.open_nursery() as nursery:
+            await start(nursery, network, "listed", "worker")
+            for number in range(4):
+                daemon, scope = await start(
+                    nursery, network, "listed", f"d{number}", bind="0.0.0.0:7946", seeds=()
+                )
+                await trio.sleep(1.4 if number else 7)
+                assert "worker" in {node.name for node in daemon.nodes()}
+                scope.cancel()
+                await trio.sleep(3)
+            nursery.cancel_scope.cancel()
+
+
+async def test_door_opens_at_the_new_address_of_its_host(autojump_clock, network):
+    with network:
+        async with trio.open_nursery() as nursery:
+            await start(nursery, network, "listed", "worker")
+            network.move("listed", "10.9.9.9")
+            await trio.sleep(10)
+            assert await names_seen_from_elsewhere(network) == {"worker"}
+            nursery.cancel_scope.cancel()
+
+
 async def test_clusters_share_a_listed_host(autojump_clock, network):
     with network:
         async with trio.open_nursery() as nursery:

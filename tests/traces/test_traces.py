@@ -20,7 +20,10 @@ def test_scenario_has_a_trace(path: Path) -> None:
 
 def test_stale_trace_is_replaced() -> None:
     assert rewrite("# comment\nstart a\nwait 0.1\n----\n    9.0  stale\n") == (
-        "# comment\nstart a\nwait 0.1\n----\n    0.0  a       open_coordinator returns\n"
+        "# comment\nstart a\nwait 0.1\n----\n"
+        "    0.0  a -> a  Proof(none) Ping\n"
+        "    2.0  a       ICMP: the port of a is closed\n"
+        "    2.0  a       open_coordinator returns\n"
     )
 
 

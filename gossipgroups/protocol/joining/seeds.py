@@ -9,11 +9,12 @@ cluster's own processes (`discovery/doors.py`). A node at either of them stands 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 
 from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.ids import WILDCARD_ID, Address, NodeId
 from gossipgroups.protocol.joining.phases import StartPhase
+from gossipgroups.protocol.registers import NodeRegister
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.live import LiveSet
 
@@ -44,12 +45,14 @@ class SeedList:
         self._doors: Mapping[Address, Address] = {}
         self._twins: dict[Address, Address] = {}
         self._held_doors: tuple[Address, ...] = ()
-        self._daemons: set[Address] = set()
-        """The seeds with a door at which a node has been live."""
+        self._has_seen_daemon = False
+        """Whether a node has been live at the twin of a door that this node holds."""
         self.unresolved: tuple[str, ...] = ()
         """The names that have no address yet, because no name server has answered."""
         self.closed_at: dict[Address, float] = {}
         """When each seed's port was last reported as closed, unless it has answered since."""
+        self.vacated: set[str] = set()
+        """The listed hosts that run no node, although they may be silent. Any news from there ends that."""
         self.answered: set[Address] = set()
         """Seeds that replied during the join, if only with a cookie. This node fetches the state there."""
         self._silent_rounds = 0
@@ -73,7 +76,7 @@ class SeedList:
         has_new = not set(addresses).issubset(self.addresses)
         self.addresses, self.in_order = addresses, sorted(addresses)
         self.closed_at = {seed: self.closed_at[seed] for seed in addresses if seed in self.closed_at}
-        self._daemons &= set(addresses)
+        self.vacated &= {*self.unresolved, *(seed.host for seed in addresses)}
         self._live_seeds = {}
         self._replied = {seed: self._replied[seed] for seed in addresses if seed in self._replied}
         return has_new
@@ -98,6 +101,13 @@ class SeedList:
         """Record this node's new address."""
         self.own_address = own
         self._own_addresses.add(own)
+
+    def node_changed(self, old: NodeRegister | None, new: NodeRegister) -> None:
+        """Count a host as vacated if its seed is seen to leave."""
+        if new.status is not Status.LEFT:
+            self.vacated.discard(new.address.host)
+        elif old is not None and old.status.live and self.is_seed(new.node_id):
+            self.vacated.add(new.address.host)
 
     def count_round(self) -> None:
         """Record that the seeds are being pinged again."""
@@ -177,23 +187,27 @@ class SeedList:
 
     @property
     def may_lead_to_stranger(self) -> bool:
-        """Whether a new seed could start at some address without this node noticing.
-
-        That includes an alias, and a default port whose node has gone: its successor may know no doors.
-        """
+        """Whether a seed is missing or an alias, so that a new one could start there unnoticed."""
         others = (
-            seed for seeds in self.by_host().values() for seed in seeds if seed not in self._own_addresses
+            seed for seeds in self.by_host().values() for seed in seeds if not self._is_own_or_twin(seed)
         )
-        is_open = (
-            not (self._is_live(seed) or self._is_spare(seed, looks_for_daemons=False)) for seed in others
-        )
-        return any(is_open) or not all(map(self.is_found, self._daemons))
+        return not all(self._is_live(seed) or self._is_spare(seed) for seed in others)
+
+    @property
+    def misses_daemon(self) -> bool:
+        """Whether a node has gone from the twin of this node's door. Its successor may know no doors."""
+        twins = (self._twins.get(door, door) for door in self._held_doors)
+        return self._has_seen_daemon and not any(map(self.is_found, twins))
+
+    def is_half_closed(self, seed: Address, closed: Container[Address]) -> bool:
+        """Return whether only the twin of a seed is among the `closed` addresses."""
+        return seed not in closed and self._twins.get(seed, seed) in closed
 
     def ports_in_use(self) -> set[int]:
         """Return the ports at which this view has seeds. Others may be filtered, or another cluster's."""
         return {seed.port for seed in self.addresses if self._has_node(seed)}
 
-    def to_contact(self, *, looks_for_daemons: bool) -> list[Address]:
+    def to_contact(self) -> list[Address]:
         """Return the seeds that the next round should ping.
 
         They include an alias of a live node, because it may lead to a new node at any time. They also include
@@ -205,21 +219,23 @@ class SeedList:
             seeds.sort(key=lambda seed: seed.port not in ports)
         if self.is_joining:
             return seeds  # the reply of a live seed may have been lost
-        missing = (seed for seed in seeds if not self._is_live(seed))
-        return [seed for seed in missing if not self._is_spare(seed, looks_for_daemons=looks_for_daemons)]
+        return [seed for seed in seeds if not (self._is_live(seed) or self._is_spare(seed))]
 
     @property
     def is_joining(self) -> bool:
         """Whether this node has yet to join through a seed. A sole seed never does."""
         return not self._start.has_joined and (self._start.is_starting or bool(self.others))
 
-    def _is_spare(self, seed: Address, *, looks_for_daemons: bool) -> bool:
-        """Return whether an address need not be pinged, because its host has been found."""
+    def _is_spare(self, seed: Address) -> bool:
+        """Return whether an address need not be pinged, because its host has been found.
+
+        Only the holder of a door looks for a daemon on its host, which costs no traffic on the network.
+        """
         if (twin := self._twins.get(seed)) is None:
             return False
         if seed in self._doors:
             return self._has_node(twin) or self.is_found(seed)
-        return self._has_node(twin) and not looks_for_daemons
+        return self.is_found(twin) and twin not in self._held_doors
 
     def _is_own_or_twin(self, seed: Address) -> bool:
         return seed in self._own_addresses or self._twins.get(seed) in self._own_addresses
@@ -271,8 +287,7 @@ class SeedList:
             self._live_seeds.pop(seed, None)
             return False
         self._live_seeds[seed] = found
-        if seed in self._twins:
-            self._daemons.add(seed)
+        self._has_seen_daemon |= self._twins.get(seed) in self._held_doors
         return True
 
 

@@ -16,8 +16,8 @@ from gossipgroups.protocol.quorum.standing import SeedHosts
 from gossipgroups.protocol.wire.codec import SECTION_CAPACITY, pack_section
 from gossipgroups.protocol.wire.messages import MAX_ENTRIES, Absent, Absentee, FoundingState, encode_time
 
-MAX_HOST_BYTES = 192
-"""The room for the names of hosts in a datagram. It holds at least 11 IPv4 addresses."""
+MAX_HOST_BYTES = 160
+"""The room for the names of hosts in a datagram. It holds at least 9 IPv4 addresses."""
 
 
 def empty_answer(after: bytes, config: Config) -> Absent:

@@ -4,7 +4,7 @@ A host *answers* if it has a node in this view, is *empty* if it reports its por
 *silent*. The node's own host counts once, under however many addresses it is listed. Addresses of the other
 IP version do not count, because they would count each host of a dual-stack name twice.
 
-A silent host is *occupied* if it is known to be within reach, and to run a process that does not answer. That
+A silent host is *occupied* if it reports one of two twin ports as closed, and is silent on the other. Its
 process has another key or is frozen, and may be running the jobs however many hosts answer.
 """
 
@@ -38,10 +38,8 @@ class Census(NamedTuple):
         return not (self.silent and 2 * len(self.silent) >= self.hosts) and not self.occupied
 
 
-def take_census(
-    seeds: SeedList, state: State, now: float, *, vacated: AbstractSet[str], occupied: AbstractSet[str]
-) -> Census:
-    """Count the listed hosts. `vacated` and `occupied` are those of which the node knows more."""
+def take_census(seeds: SeedList, state: State, now: float, *, occupied: AbstractSet[str]) -> Census:
+    """Count the listed hosts. Those that are `occupied` count as such, although they may answer."""
     hosts, closed, ports = seeds.by_host(), _closed_seeds(seeds, now), seeds.ports_in_use()
     empty, silent, in_reach = set[str](), {*seeds.unresolved, *occupied}, set(occupied)
     for host in _hosts_without_node(seeds, state):
@@ -49,13 +47,13 @@ def take_census(
             empty.add(host)
         else:
             silent.add(host)
-            if not closed.isdisjoint(hosts[host]):
+            if any(seeds.is_half_closed(seed, closed) for seed in hosts[host]):
                 in_reach.add(host)
     return Census(
         hosts=len(hosts) + len(seeds.unresolved),
         closed=tuple(sorted(empty)),
-        silent=tuple(sorted(silent - vacated)),
-        occupied=tuple(sorted(in_reach - vacated)),
+        silent=tuple(sorted(silent - seeds.vacated)),
+        occupied=tuple(sorted(in_reach - seeds.vacated)),
     )
 
 

@@ -55,8 +55,6 @@ class Founding:
         self._config = config
         self._has_list = self._needs_seed = False
         self._has_had_job = False
-        self._vacated: set[str] = set()
-        """The listed hosts that are known to run no node, although they may be silent."""
         self._peers_missing_siblings: set[NodeId] = set()
         self._waiting_since = self._all_since = self._most_since = inf
 
@@ -91,17 +89,11 @@ class Founding:
         else:
             self._peers_missing_siblings.discard(node_id)
 
-    def vacate(self, hosts: Iterable[str]) -> None:
-        """Count these hosts as empty, because their last nodes have exited, or an operator says so."""
-        if self._is_final:
-            return
-        self._vacated = {*self.seeds.by_host(), *self.seeds.unresolved} & self._vacated.union(hosts)
+    def forget(self, hosts: Iterable[str]) -> None:
+        """Take an operator's word that these silent hosts run no node."""
         if not self.is_founded:
+            self.seeds.vacated.update(set(hosts).intersection(self.census.silent))
             self.deadline = -inf
-
-    def occupy(self, host: str) -> None:
-        """Record that a host has a node again."""
-        self._vacated.discard(host)
 
     def step(self, now: float) -> None:
         """Count the listed hosts, unless the founding is final."""
@@ -109,7 +101,7 @@ class Founding:
             return
         if self._has_list:
             occupied = self._hosts_with_unmet_siblings(now)
-            self.census = take_census(self.seeds, self._state, now, vacated=self._vacated, occupied=occupied)
+            self.census = take_census(self.seeds, self._state, now, occupied=occupied)
         if self.is_founded and self.census.has_majority:
             return
         founded_at = self._follow_census(now)

@@ -36,8 +36,8 @@ class Hosts:
         self._nodes_at.setdefault(address, {})[node_id] = None
         self._sizes[address.host] = self._sizes.get(address.host, 0) + 1
 
-    def remove(self, node_id: NodeId) -> Address:
-        """Remove a node that is in the index, and return its address."""
+    def remove(self, node_id: NodeId) -> None:
+        """Remove a node that is in the index."""
         address = self._addresses.pop(node_id)
         del self._nodes_at[address][node_id]
         if not self._nodes_at[address]:
@@ -45,7 +45,6 @@ class Hosts:
         self._sizes[address.host] -= 1
         if not self._sizes[address.host]:
             del self._sizes[address.host]
-        return address
 
     def nodes_at(self, address: Address) -> Collection[NodeId]:
         """Return the nodes that advertise an address."""

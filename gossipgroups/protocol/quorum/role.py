@@ -110,9 +110,7 @@ class QuorumRole:
     def on_forget_hosts(self, peer: Peer, section: ForgetHosts) -> None:
         """Take an operator's word that listed hosts are down, once the command's address is validated."""
         if not self._outbox.withholds(peer):
-            self._founding.vacate(
-                set(map(decode_name, section.hosts)).intersection(self._founding.census.silent)
-            )
+            self._founding.forget(map(decode_name, section.hosts))
 
     def on_answer(self, peer: Peer, answer: Absent, now: float, *, is_founded: bool) -> None:
         """Handle a peer's list of absent nodes."""

@@ -247,7 +247,7 @@ class Witness:
         for node_id in [node_id for node_id in changed if node_id in known and node_id not in live]:
             if node_id in nodes and nodes[node_id].status is Status.DEAD:
                 self._record_death(nodes[node_id], now)
-            self._remove_live(node_id)
+            self._peers.hosts.remove(node_id)
             self._workers.ids.discard(node_id)
             self._lease.forget(node_id)
             self._inquiries.forget(node_id)
@@ -265,17 +265,9 @@ class Witness:
         else:
             exits.add([node_id], now)  # for new peers, which may have had no watch yet
 
-    def _remove_live(self, node_id: NodeId) -> None:
-        host = self._peers.hosts.remove(node_id).host
-        is_missed = any(node.address.host == host for node in self._electorate.absent.values())
-        if host not in self._peers.hosts and not is_missed:
-            self._founding.vacate([host])
-
     def _add_live(self, node_ids: list[NodeId]) -> None:
         for node_id in node_ids:
-            address = self._state.replica.nodes[node_id].address
-            self._peers.hosts.put(node_id, address)
-            self._founding.occupy(address.host)
+            self._peers.hosts.put(node_id, self._state.replica.nodes[node_id].address)
         self._workers.add(node_ids)
 
     def _count(self, now: float) -> Tally:

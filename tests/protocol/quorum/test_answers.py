@@ -3,13 +3,13 @@
 from dataclasses import replace
 from math import inf
 
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from gossipgroups import Config
 from gossipgroups.protocol.ids import Address, NodeId
 from gossipgroups.protocol.quorum.absent import EVERY_GROUP, AbsentNode, pack_tags, tags_of
-from gossipgroups.protocol.quorum.answers import empty_answer, pack_hosts, with_page
+from gossipgroups.protocol.quorum.answers import MAX_HOST_BYTES, empty_answer, pack_hosts, with_page
 from gossipgroups.protocol.wire.codec import SECTION_CAPACITY, pack_payload, pack_section, unpack_payload
 from gossipgroups.protocol.wire.messages import MAX_EXITED, MAX_TAGS, FoundingState
 
@@ -29,11 +29,25 @@ nodes = st.builds(
 )
 
 
+LARGEST = AbsentNode(
+    NodeId(bytes(8)),
+    "n" * 255,
+    Address("2001:db8::1", 65535),
+    tags_of(map(str, range(MAX_TAGS))),
+    -1e9,
+    1e9,
+    -1e9,
+    None,
+    3600.0,
+)
+
+
 @settings(max_examples=40)
+@example([LARGEST])
 @given(st.lists(nodes, max_size=12, unique_by=lambda node: node.node_id))
 def test_pages_fit_a_datagram_and_carry_every_node(absent):
     full = {"exited": [bytes(8)] * MAX_EXITED, "vouches_for": pack_tags(tags_of(map(str, range(MAX_TAGS))))}
-    hosts = pack_hosts(f"host-{number}.example" for number in range(100))
+    hosts = pack_hosts(["h" * (MAX_HOST_BYTES - 2), "omitted"])
     state = pack_section(FoundingState(0, 0, 1, 0, hosts, 100))
     received, after, has_more = [], b"", True
     while has_more:

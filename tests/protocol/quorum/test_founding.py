@@ -218,17 +218,45 @@ async def test_process_without_jobs_loses_its_trust_with_its_majority(autojump_c
 
 
 @pytest.mark.long
-async def test_host_that_was_seen_to_leave_is_not_missed(autojump_clock, play):
+@pytest.mark.parametrize("calls_at", [0, inf])
+async def test_host_that_was_seen_to_leave_is_not_missed(autojump_clock, play, calls_at):
     async def scene(fleet):
         fleet.seeds = HOSTS[:2]
         fleet.start("h0", calls_at=inf)
-        fleet.start("h1")
+        fleet.start("h1", calls_at=calls_at)
         await trio.sleep(10)
         await fleet.stop("h1")
         fleet.network.partition(["h1"])
         await trio.sleep(60)
         fleet.start("h0.new")
         assert await fleet.time_until_running() < FOUND
+
+    await play(scene)
+
+
+async def test_unlisted_process_without_doubts_does_not_wait_to_be_found(autojump_clock, play):
+    async def scene(fleet):
+        fleet.start("h0", calls_at=inf)
+        fleet.start("far", config=Config(doubt_timeout=0))
+        assert await fleet.time_until_running() < FOUND
+
+    await play(scene)
+
+
+@pytest.mark.long
+async def test_lone_worker_finds_a_restarted_seed_in_time_despite_packet_loss(autojump_clock, play):
+    async def scene(fleet):
+        fleet.seeds = ["h0"]
+        fleet.start("h0", "far")
+        await trio.sleep(10)
+        for _ in range(15):
+            await fleet.stop("h0")
+            await trio.sleep(3)
+            fleet.network.line = fleet.network.line.but(loss=0.15)
+            fleet.start("h0")
+            await trio.sleep(2 * FOUND)
+            fleet.network.line = fleet.network.line.but(loss=0)
+            assert await fleet.time_until_running() < inf
 
     await play(scene)
 
