@@ -51,9 +51,7 @@ async def forget(names: Sequence[str], connection: Connection, selector: str | N
     }
     silent = [registers[node_id] for node_id in lists.unfinished]
     seeds = {host for awaited in lists.awaited.values() if awaited for host in awaited.silent}
-    hosts_by_name = {name: await choose_hosts(name, seeds) for name in names}
-    hosts = sorted(set[str]().union(*hosts_by_name.values()))
-    node_names = [name for name in names if not hosts_by_name[name]]
+    node_names, hosts = await _resolve_names(names, [*absent.values(), *live], seeds)
     node_names += [node.node_id.hex() for node in absent.values() if node.address.host in hosts]
     chosen = choose_nodes(node_names, absent.values(), live, silent, seeds)
     await _refuse_running(connection, chosen)
@@ -90,14 +88,28 @@ def _choose_connection(connection: Connection, selector: str | None) -> Connecti
     return through(source, connection) if isinstance(source, LocalNode) else source.connection
 
 
-async def choose_hosts(name: str, seeds: set[str]) -> set[str]:
-    """Return the silent listed hosts that a name, or an address with or without a port, stands for."""
+async def _resolve_names(
+    names: Iterable[str], nodes: Collection[Named], seeds: set[str]
+) -> tuple[list[str], list[str]]:
+    """Return the names that select nodes, with addresses in place of host names, and the chosen `seeds`."""
+    exact = {label for node in nodes for label in (node.name, node.node_id.hex(), str(node.address))}
+    known_hosts = seeds | {node.address.host for node in nodes}
+    node_names, hosts = list[str](), set[str]()
+    for name in names:
+        found = set() if name in exact else await choose_hosts(name, known_hosts)
+        node_names += sorted(found - seeds) if found else [name]
+        hosts |= found & seeds
+    return node_names, sorted(hosts)
+
+
+async def choose_hosts(name: str, hosts: set[str]) -> set[str]:
+    """Return those of these hosts that a name, or an address with or without a port, stands for."""
     with suppress(GossipError):  # the names of nodes need not be those of hosts
         host, port = parse_endpoint(name, default_port=DEFAULT_PORT)
-        if as_listed := seeds.intersection((name, format_endpoint(host, port))):
+        if as_listed := hosts.intersection((name, format_endpoint(host, port))):
             return as_listed
-        if seeds:
-            return seeds.intersection(found.host for found in await addresses_of(host, port, system_lookup))
+        if port == DEFAULT_PORT:  # another port would name one process
+            return hosts.intersection(found.host for found in await addresses_of(host, port, system_lookup))
     return set()
 
 

@@ -67,7 +67,8 @@ def explain(error: BaseException) -> str:
             error,
             silence=f"no seed replied within {error.seconds:g} s (tried {', '.join(error.seeds)})",
             advice="seeds reply only if --cluster and --keys match theirs. Run 'gossipgroups check' with the "
-            "same options to diagnose, or 'gossipgroups node --alone' to start a new cluster",
+            "same options to diagnose. To start a new cluster, start a process on a listed host, or run "
+            "'gossipgroups node --alone'",
         )
         for argument, flag in FLAGS.items():
             message = message.replace(argument, flag)

@@ -183,6 +183,12 @@ class NamedSeeds:
             return ("seed-function",)  # a single word, because `gossipgroups forget` accepts it
         return tuple(seed for seed, lookup in self._lookups.items() if not lookup.is_answered)
 
+    @property
+    def unknown(self) -> tuple[str, ...]:
+        """The seeds that a name server has said to have no address."""
+        lookups = self._lookups.items()
+        return tuple(seed for seed, one in lookups if one.is_answered and not (one.addresses or one.targets))
+
     async def addresses(self, retry: float | None = None) -> tuple[Address, ...]:
         """Look up all seeds and return `known`. With `retry`, poll until there is a result.
 

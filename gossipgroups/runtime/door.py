@@ -21,7 +21,6 @@ from gossipgroups.discovery.seeds import NamedSeeds
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.node import Node
 from gossipgroups.runtime.handle import Settings
-from gossipgroups.settings.url import parse_endpoint
 from gossipgroups.transport.network import Network
 from gossipgroups.transport.udp.advertise import has_address, is_loopback
 from gossipgroups.transport.udp.interface import Datagrams
@@ -31,18 +30,24 @@ MIN_RETRY = 0.05
 
 
 class Door:
-    """One node's claim to the door. `main` is its own socket."""
+    """One node's claim to the door. `main` is its own socket, and `bind` what that was asked to bind."""
 
     def __init__(
-        self, settings: Settings, seeds: NamedSeeds, network: Network, node: Node, main: Datagrams
+        self,
+        settings: Settings,
+        seeds: NamedSeeds,
+        network: Network,
+        node: Node,
+        main: Datagrams,
+        bind: Address,
     ) -> None:
         self._seeds = seeds
         self._network = network
         self._node = node
         self._main = main
+        self._bind = bind
         self._port = door_port(settings.cluster)
-        _, bind_port = parse_endpoint(settings.bind, default_port=0)
-        self._may_hold = bind_port == 0 and settings.advertise is None
+        self._may_hold = bind.port == 0 and settings.advertise is None
         self._doors: Mapping[Address, Address] = {}
         self._own: tuple[Address, ...] = ()
         """Those of `_doors` that are on this host."""
@@ -145,7 +150,7 @@ class Door:
     async def _take(self) -> None:
         if self._may_hold and self._doors and (self._own or self._node.joined):
             with suppress(OSError):
-                self._socket = await self._network.bind(self._main.address._replace(port=self._port))
+                self._socket = await self._network.bind(self._bind._replace(port=self._port))
                 self._node.hold_doors(self._own)
 
     def _is_here(self, door: Address) -> bool:

@@ -39,7 +39,7 @@ async def refresh_seeds(driver: NodeDriver, seeds: Seeds) -> None:
 def update_seeds(driver: NodeDriver, seeds: NamedSeeds) -> None:
     """Give the node the results of the lookups so far."""
     driver.node.expect_seeds(bool(seeds.pending))
-    driver.node.miss_seeds(seeds.unresolved)
+    driver.node.miss_seeds(seeds.unresolved, seeds.unknown)
     driver.seek(seeds.known)
 
 

@@ -327,7 +327,9 @@ _SECTIONS: tuple[Callable[[Rng], Section], ...] = (
     lambda rng: AskAbsent(_cursor(rng), rng.randrange(2), _node_ids(rng)),
     _absent,
     lambda rng: AskPadding(),
-    lambda rng: FoundingState(*(rng.randrange(2) for _ in range(4)), _hosts(rng), rng.randrange(4)),
+    lambda rng: FoundingState(
+        rng.randrange(2), rng.randrange(2), rng.randrange(2), rng.randrange(2), _hosts(rng), rng.randrange(4)
+    ),
     lambda rng: ForgetHosts(_hosts(rng)),
     lambda rng: Padding(rng.randbytes(rng.choice((0, 1, 200)))),
 )

@@ -49,6 +49,8 @@ class SeedList:
         """Whether a node has been live at the twin of a door that this node holds."""
         self.unresolved: tuple[str, ...] = ()
         """The names that have no address yet, because no name server has answered."""
+        self.unknown: tuple[str, ...] = ()
+        """The names that do not exist. They count as no host."""
         self.closed_at: dict[Address, float] = {}
         """When each seed's port was last reported as closed, unless it has answered since."""
         self.vacated: set[str] = set()
@@ -128,6 +130,10 @@ class SeedList:
         """Record a closed port."""
         if address in self.addresses:
             self.closed_at[address] = now
+
+    def on_dropped_datagram(self, source: Address) -> None:
+        """Record that a port is open, although its process may have another key and will never answer."""
+        self.closed_at.pop(source, None)
 
     def on_own_ping(self, destination: Address, source: Address) -> bool:
         """Handle this node's own ping, and return whether it shows that `destination` leads to this node."""

@@ -26,7 +26,7 @@ class Census(NamedTuple):
 
     hosts: int = 0
     closed: tuple[str, ...] = ()
-    """The empty hosts that have reported their ports as closed."""
+    """The hosts that have reported their ports as closed, and the names that do not exist."""
     silent: tuple[str, ...] = ()
     """They include the names for which no name server has answered."""
     occupied: tuple[str, ...] = ()
@@ -51,7 +51,7 @@ def take_census(seeds: SeedList, state: State, now: float, *, occupied: Abstract
                 in_reach.add(host)
     return Census(
         hosts=len(hosts) + len(seeds.unresolved),
-        closed=tuple(sorted(empty)),
+        closed=(*sorted(empty), *seeds.unknown),
         silent=tuple(sorted(silent - seeds.vacated)),
         occupied=tuple(sorted(in_reach - seeds.vacated)),
     )

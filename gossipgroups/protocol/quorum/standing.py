@@ -101,7 +101,7 @@ class QuorumReport(NamedTuple):
     ignored_seeds: tuple[str, ...] = ()
     """The silent listed hosts, if `Config.doubt_timeout` has founded a node that has met no other host."""
     empty_seeds: tuple[str, ...] = ()
-    """The listed hosts whose closed ports have founded such a node."""
+    """The listed hosts that had closed ports or did not exist, when such a node counted them."""
     held_until: float = -inf
     """When the claims of absent workers end, on the node's clock. It is infinite while jobs wait."""
     timed_out: tuple[Absence, ...] = ()

@@ -31,8 +31,9 @@ _ALONE_BESIDE_SILENT_HOSTS = (
 )
 _ALONE_BESIDE_EMPTY_HOSTS = (
     "coordinator %(coordinator)r runs its jobs although it has met no other host, because the listed host(s) "
-    "%(seeds)s report closed ports. If this service does run there, a firewall rejects its UDP, and the jobs "
-    "run twice: admit the ephemeral ports"
+    "%(seeds)s report closed ports or do not resolve. If this service does run there, the jobs run twice: "
+    "check the seeds, that GOSSIPGROUPS_CLUSTER is the same there, and that no firewall rejects UDP on the "
+    "ephemeral ports"
 )
 
 
@@ -71,6 +72,8 @@ class QuorumLog:
             self._log_timeout(report.timed_out)
         if votes.is_waiting:
             self._follow_wait(votes, now, is_urgent=has_lost_lease)
+        elif self._waits_since is not None and before.awaited_seeds and not report.has_jobs:
+            self._waits_since, self._warn_at, self._has_warned = None, inf, False  # only the call has ended
         elif self._waits_since is not None:
             self._end_wait(now - self._waits_since)
             # The nodes of a host return one by one, and the later ones are no new loss.

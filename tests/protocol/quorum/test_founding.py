@@ -27,11 +27,11 @@ class Network(SimulatedNetwork):
 
 
 class Fleet:
-    """Processes are named after their hosts, with any suffix after a dot. An overlap fails the test."""
+    """Processes are named after their hosts, with any suffix after a dot."""
 
     def __init__(self, network, nursery, has_fixed_ports):
         self.network, self.seeds = network, HOSTS[:3]
-        self.running, self.coordinators = {}, {}
+        self.running, self.coordinators, self.overlaps = {}, {}, []
         self._nursery, self._has_fixed_ports = nursery, has_fixed_ports
         self._stops = {}
 
@@ -54,7 +54,9 @@ class Fleet:
             await run_shards(self.coordinators[name], "workers", SHARDS, partial(self._work, name))
 
     async def _work(self, name, shard):
-        assert self.running.setdefault(shard, name) == name, f"{name} runs shard {shard} too"
+        if self.running.setdefault(shard, name) != name:
+            self.overlaps.append((shard, name, trio.current_time()))  # an exception would only cause a retry
+            await trio.sleep_forever()
         try:
             await trio.sleep_forever()
         finally:
@@ -84,7 +86,8 @@ def play(request):
     async def run(scene):
         with Network(seed=1, hosts=HOSTS) as network:
             async with trio.open_nursery() as nursery:
-                await scene(Fleet(network, nursery, request.param == "fixed ports"))
+                await scene(fleet := Fleet(network, nursery, request.param == "fixed ports"))
+                assert not fleet.overlaps
                 network.heal()
                 nursery.cancel_scope.cancel()
 
@@ -234,6 +237,24 @@ async def test_host_that_was_seen_to_leave_is_not_missed(autojump_clock, play, c
     await play(scene)
 
 
+@pytest.mark.long
+async def test_host_with_another_key_does_not_take_a_rolling_restart_for_empty_hosts(autojump_clock, play):
+    async def scene(fleet):
+        fleet.start("h0", "h1")
+        await trio.sleep(10)
+        fleet.start("h2", keys=OTHER_KEYS)
+        await trio.sleep(10)
+        for name in ("h0", "h1"):
+            await fleet.stop(name)
+            await trio.sleep(2)
+            fleet.start(name)
+            await trio.sleep(3)
+        await trio.sleep(2 * HOLD)
+        assert set(fleet.running.values()) == {"h0", "h1"}
+
+    await play(scene)
+
+
 async def test_unlisted_process_without_doubts_does_not_wait_to_be_found(autojump_clock, play):
     async def scene(fleet):
         fleet.start("h0", calls_at=inf)
@@ -249,10 +270,10 @@ async def test_lone_worker_finds_a_restarted_seed_in_time_despite_packet_loss(au
         fleet.seeds = ["h0"]
         fleet.start("h0", "far")
         await trio.sleep(10)
-        for _ in range(15):
+        for _ in range(25):
             await fleet.stop("h0")
             await trio.sleep(3)
-            fleet.network.line = fleet.network.line.but(loss=0.15)
+            fleet.network.line = fleet.network.line.but(loss=0.2)
             fleet.start("h0")
             await trio.sleep(2 * FOUND)
             fleet.network.line = fleet.network.line.but(loss=0)

@@ -103,11 +103,11 @@ async def test_a_seed_exports_the_wait(autojump_clock, lines):
         assert not any("cancelling" in text for _, text in lines("a"))
 
 
-async def run_first_job(network, seconds):
+async def run_first_job(network, seconds, seeds="abc"):
     """Return the statistics of the first process of a cluster, this long after its call."""
 
     async def body():
-        async with gg.open_coordinator("new", seeds=list("abc")) as member:
+        async with gg.open_coordinator("new", seeds=list(seeds)) as member:
             await member.join_group("workers", create=True)
             async with trio.open_nursery() as calls:
                 calls.start_soon(gg.run_in_one, member, "workers", trio.sleep_forever)
@@ -134,16 +134,18 @@ async def test_a_new_node_names_the_remedy_if_most_seeds_are_silent(autojump_clo
         stats = await run_first_job(network, 10)
     hosts = network.address("b"), network.address("c")
     assert f"gossipgroups forget {' '.join(hosts)}" in lines("new")[1][1]
+    assert not any("no longer wait" in text for _, text in lines("new"))
     metrics = list(Scrape(stats, None).collect())
     assert nonzero(metrics, "silent_seed") == {(host,): 1 for host in hosts}
     assert nonzero(metrics, "jobs_waiting") == {(): 1}
 
 
-async def test_a_founder_that_meets_no_other_host_warns_once_of_a_firewall(autojump_clock, lines):
+@pytest.mark.parametrize("seeds", ["abc", "axy"], ids=["closed ports", "unknown names"])
+async def test_a_founder_that_meets_no_other_host_warns_once(autojump_clock, lines, seeds):
     with SimulatedNetwork(seed=1, hosts=list("abc")) as network:
-        await run_first_job(network, 100)
+        await run_first_job(network, 100, seeds)
     [(level, text)] = lines("new")
-    assert (level, "a firewall rejects" in text) == ("WARNING", True)
+    assert (level, "firewall rejects" in text) == ("WARNING", True)
 
 
 @pytest.mark.long
