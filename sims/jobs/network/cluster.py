@@ -206,12 +206,14 @@ class NetworkCluster(Cluster):
     def _can_found(self, host: str, peers: list[Peer]) -> bool:
         """Without a founded caller, a side must wait while half or more of the listed hosts are silent.
 
-        It sees just what a restarted minority sees, whose jobs still run elsewhere.
+        It sees just what a restarted minority sees, whose jobs still run elsewhere. It also waits while it
+        has no seed, through which those could find it.
         """
         is_founded = any(peer.first_call < self.began or self.first_run_of(peer) < inf for peer in peers)
         responsive = self.reached(host, now()) | self.rejecting(host, now())
         listed = self.listed_at(now())
-        return is_founded or 2 * len(listed.intersection(map(self.public_host, responsive))) > len(listed)
+        has_most = 2 * len(listed.intersection(map(self.public_host, responsive))) > len(listed)
+        return is_founded or (has_most and any(peer.is_seed for peer in peers))
 
     def _has_vote(self, host: str, side: set[str]) -> bool:
         """A NAT address helps to take over only if all of its processes are on this side."""

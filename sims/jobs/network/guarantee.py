@@ -18,6 +18,8 @@ from sims.jobs.plain.bounds import held, reunion
 from sims.jobs.plain.cluster import JobRun
 
 MAX_STALL_PERIODS = 5
+SAME_STEP = 1e-6
+"""Seconds by which an exit precedes a cut at the same instant, which its closures still pass."""
 
 
 def violations(cluster: NetworkCluster) -> list[Overlap]:
@@ -138,7 +140,7 @@ def _is_new_voter(cluster: NetworkCluster, peer: Peer, observer: str, since: flo
         return peer.joined + reunion(case) - last.ended >= retirement(case)
     has_exited = last.stopping <= peer.joined + reunion(case)
     until = max(last.ended, peer.joined)
-    return has_exited and peer.host in links.side_of(observer, last.stopping, until)
+    return has_exited and peer.host in links.side_of(observer, last.stopping - SAME_STEP, until)
 
 
 def _has_regrouped_late(cluster: NetworkCluster, new: JobRun, since: float) -> bool:
