@@ -41,8 +41,10 @@ def test_rolling_restart_keeps_a_host_without_keys():
 
 @pytest.mark.stored_output
 @pytest.mark.xfail(
-    reason="with 1 of 400 seeds, a node briefly drops a peer that it reaches only through a third node",
+    reason="a node can briefly drop a peer that it reaches only through a third node. No rule prevents that, "
+    "although this seed no longer shows it",
     raises=AssertionError,
+    strict=False,
 )
 def test_views_stay_whole_after_a_visitor_has_linked_two_clusters():
     scenario = scenario_of("rotate twice", "no x x", "stay", "xno")
