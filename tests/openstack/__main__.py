@@ -28,8 +28,8 @@ from tests.support.waiting import wait_until
 from tests.tooz.postgresql import running_postgresql
 
 STEP_SECONDS = 180
-SEEDS = "10.66.0.1,10.66.0.2"
-"""One on each side of the partition."""
+SEEDS = "10.66.0.2,10.66.0.3,10.66.0.4"
+"""The hosts of the service, which run nothing else."""
 PARTITION = """
 table inet partition {
     chain incoming {
@@ -82,8 +82,6 @@ def run(name, stack):
     keys = KeyFile(Path(stack.enter_context(tempfile.TemporaryDirectory()), "gossip.keys"))
     keys.write(KeyRing([Key.generate(os.urandom)]))
     url = f"gossip://{SEEDS}/{name}?keys={keys.path}"
-    for seed in [lab.start(host, url, "--bind", ":7946") for host in (control, hosts[0])]:
-        seed.wait_for("Started")
     url += f"&locks={quote(database, safe='')}" if service.has_locks else ""
     configure(service, directory, url, database)
 
