@@ -50,9 +50,10 @@ spec:
           # Without the timeout, one open request would keep the pod running until SIGKILL.
           command: [uvicorn, "worker:app", --host=0.0.0.0, --port=8080, --no-access-log, --timeout-graceful-shutdown=15]
           env:
+            # bind gives network policies and service meshes one port to list, for both UDP and TCP.
             # join_timeout outlasts a DNS cache that holds stale addresses for 30 s.
             - name: GOSSIP_URL
-              value: gossip://gossip:7946/prod?bind=0.0.0.0:7946&listener_port=7946&join_timeout=45&keys=/etc/gossip/prod.keys
+              value: gossip://gossip/prod?bind=0.0.0.0:7946&join_timeout=45&keys=/etc/gossip/prod.keys
             # Longer than a new pod needs to start and join. Use 0 in a StatefulSet, or with the Recreate strategy.
             - {name: DRAIN_WAIT, value: "20"}
             # Longer than DRAIN_WAIT plus the time to move the shards. Those that remain are then all cancelled.

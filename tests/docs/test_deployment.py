@@ -97,12 +97,11 @@ def test_program_without_a_web_server_exports_its_metrics():
             assert b'gossipgroups_nodes{status="alive"} 1.0' in reply.read()
 
 
-@pytest.mark.parametrize("text", [SYSTEMD, MANIFESTS["dedicated-seeds.yaml"]], ids=["systemd", "Kubernetes"])
-def test_client_url_matches_seed_options(text):
-    url = client_url(text)
-    assert ",".join(url.seeds) in re.findall(r"--seeds[= ](\S+)", text)
-    assert url.cluster in re.findall(r"--cluster[= ](\S+)", text)
-    assert url.keys in re.findall(r"--keys[= ](\S+)", text)
+def test_client_url_matches_seed_options():
+    url = client_url(SYSTEMD)
+    assert ",".join(url.seeds) in re.findall(r"--seeds (\S+)", SYSTEMD)
+    assert url.cluster in re.findall(r"--cluster (\S+)", SYSTEMD)
+    assert url.keys in re.findall(r"--keys (\S+)", SYSTEMD)
 
 
 def test_unit_finds_its_credential_before_systemd_251():

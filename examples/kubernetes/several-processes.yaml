@@ -1,87 +1,14 @@
-# The layout for pods with several processes, which cannot share a fixed port. See docs/kubernetes.md.
+# workers.yaml with two processes per pod, which listen on ephemeral ports. See docs/kubernetes.md.
 apiVersion: v1
 kind: Service
 metadata:
   name: gossip
 spec:
-  # Each seed gets a name: gossip-0.gossip and gossip-1.gossip.
+  # The name resolves to the addresses of all pods.
   clusterIP: None
-  # A seed is ready only after it has joined, so the first one must be able to find itself.
+  # A pod is ready only after it has joined, so the first one must be able to find itself.
   publishNotReadyAddresses: true
-  selector: {app: gossip}
-  ports:
-    - {name: gossip, port: 7946, protocol: UDP}
----
-apiVersion: apps/v1
-kind: StatefulSet
-metadata:
-  name: gossip
-spec:
-  serviceName: gossip
-  replicas: 2
-  podManagementPolicy: Parallel
-  selector:
-    matchLabels: {app: gossip}
-  template:
-    metadata:
-      labels: {app: gossip}
-    spec:
-      # As PID 1, the program would lose a SIGTERM that arrives before it has installed its handler.
-      shareProcessNamespace: true
-      automountServiceAccountToken: false
-      # fsGroup makes the key file readable without root.
-      securityContext: {runAsUser: 7946, runAsGroup: 7946, fsGroup: 7946}
-      # The seeds vote too, and one lost node should not take both.
-      topologySpreadConstraints:
-        - topologyKey: kubernetes.io/hostname
-          maxSkew: 1
-          whenUnsatisfiable: ScheduleAnyway
-          labelSelector:
-            matchLabels: {app: gossip}
-      containers:
-        - name: node
-          image: registry.example/worker
-          command: [gossipgroups, node]
-          args:
-            - --member-id=$(POD_NAME)
-            - --bind=0.0.0.0:7946
-            - --cluster=prod
-            - --keys=/etc/gossip/prod.keys
-            - --seeds=gossip-0.gossip:7946,gossip-1.gossip:7946
-            - --join-timeout=45
-            - --http=0.0.0.0:8080
-          env:
-            - name: POD_NAME
-              valueFrom: {fieldRef: {fieldPath: metadata.name}}
-          # Suspends the liveness probe for longer than the join timeout.
-          startupProbe:
-            httpGet: {path: /live, port: 8080}
-            periodSeconds: 2
-            failureThreshold: 45
-          # A rollout replaces the other seed when this one is ready. The delay lets DNS caches drop this
-          # seed's old address first, so that one of the names always leads to the cluster.
-          readinessProbe:
-            httpGet: {path: /ready, port: 8080}
-            initialDelaySeconds: 35
-            timeoutSeconds: 5
-          livenessProbe:
-            httpGet: {path: /live, port: 8080}
-            timeoutSeconds: 5
-          volumeMounts:
-            - {name: keys, mountPath: /etc/gossip, readOnly: true}
-      volumes:
-        - name: keys
-          secret: {secretName: gossip-keys, defaultMode: 0440}
----
-# Draining machines must not replace both seeds at once either.
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: gossip
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: {app: gossip}
+  selector: {app: worker}
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -103,6 +30,7 @@ spec:
       # As PID 1, the program would lose a SIGTERM that arrives before it has installed its handler.
       shareProcessNamespace: true
       automountServiceAccountToken: false
+      # fsGroup makes the key file readable without root.
       securityContext: {runAsUser: 7946, runAsGroup: 7946, fsGroup: 7946}
       # Each pod has a vote, so jobs wait for replacements if one lost node had half of the pods.
       topologySpreadConstraints:
@@ -122,13 +50,14 @@ spec:
           # Without the timeout, one open request would keep the pod running until SIGKILL.
           command: [uvicorn, "worker:app", --host=0.0.0.0, --port=8080, --no-access-log, --timeout-graceful-shutdown=15, --workers=2]
           env:
-            # join_timeout outlasts the start of the seeds and a DNS cache that holds stale addresses for 30 s.
+            # join_timeout outlasts a DNS cache that holds stale addresses for 30 s.
             - name: GOSSIP_URL
-              value: gossip://gossip-0.gossip:7946,gossip-1.gossip:7946/prod?join_timeout=60&keys=/etc/gossip/prod.keys
+              value: gossip://gossip/prod?join_timeout=45&keys=/etc/gossip/prod.keys
             # Longer than a new pod needs to start and join. Use 0 in a StatefulSet, or with the Recreate strategy.
             - {name: DRAIN_WAIT, value: "20"}
             # Longer than DRAIN_WAIT plus the time to move the shards. Those that remain are then all cancelled.
             - {name: DRAIN_DEADLINE, value: "90"}
+          # Suspends the liveness probe while the program starts.
           startupProbe:
             httpGet: {path: /live, port: 8080}
             periodSeconds: 2
