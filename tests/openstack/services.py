@@ -29,6 +29,12 @@ probe = tests.openstack.plugins.designate:Task
 [gnocchi.incoming]
 probe = tests.openstack.plugins.gnocchi:Incoming
 """
+SITECUSTOMIZE = """
+import multiprocessing
+multiprocessing.set_start_method("fork")
+"""
+"""A reload in cotyledon 2.2.0 sends SIGHUP to the whole process group. With the default start method, that
+kills multiprocessing's resource tracker, whose successor prints tracebacks."""
 COMMON = """
 [DEFAULT]
 transport_url = fake://
@@ -102,6 +108,7 @@ def configure(service, directory, url, database):
     for name, text in {
         "probes-1.dist-info/METADATA": "Metadata-Version: 2.1\nName: probes\nVersion: 1\n",
         "probes-1.dist-info/entry_points.txt": ENTRY_POINTS,
+        "sitecustomize.py": SITECUSTOMIZE,
         "polling.yaml": json.dumps({"sources": sources}),
         "service.conf": service.config.format(
             directory=directory,
