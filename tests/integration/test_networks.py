@@ -6,7 +6,6 @@ Without network namespaces, the tests are skipped, or fail when GOSSIPGROUPS_NET
 from __future__ import annotations
 
 import json
-import re
 import subprocess
 import sys
 import time
@@ -23,7 +22,6 @@ from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long
 
-MANUAL = Path(__file__).parents[2] / "docs" / "tooz.md"
 OBSERVATION_PERIOD = 6.0
 """Seconds to watch for false failures: twice the time needed to declare an unreachable node dead."""
 
@@ -164,11 +162,10 @@ def test_no_default_route(lab: Lab) -> None:
 
 
 @pytest.mark.parametrize("has_default_route", [True, False])
-def test_documented_seeds_work_with_the_hosts_file_of_debian(lab, has_default_route):
+@pytest.mark.parametrize("bind", [("--bind", "0.0.0.0:7946"), ()], ids=["fixed port", "door"])
+def test_seeds_work_with_the_hosts_file_of_debian(lab, has_default_route, bind):
     """It resolves a host's own name to 127.0.1.1. The second seed starts last."""
-    (command,) = re.findall(
-        r"^gossipgroups node (.*--seeds seed-1,seed-2.*)", MANUAL.read_text("utf-8"), re.MULTILINE
-    )
+    seed = (*bind, "--seeds", "seed-1,seed-2", "--cluster", "shop")
     hosts = lab.hosts(2, "10.8.0.{}/24")
     for host, (own, other) in zip(hosts, ((1, 2), (2, 1)), strict=True):
         host.name_hosts(f"127.0.0.1 localhost\n127.0.1.1 seed-{own}\n10.8.0.{other} seed-{other}\n")
@@ -176,7 +173,7 @@ def test_documented_seeds_work_with_the_hosts_file_of_debian(lab, has_default_ro
             host.ip("route add default via 10.8.0.254")
     worker = ("--seeds", "seed-1", "--cluster", "shop")
     processes = []
-    for number, options in enumerate([command.split(), worker, worker, command.split()]):
+    for number, options in enumerate([seed, worker, worker, seed]):
         processes.append(start(lab, hosts[number // 2], f"m{number}", *options))
         processes[-1].wait_for("OperationDone")
         assert processes[-1].events("Started")[0]["address"].startswith(f"10.8.0.{1 + number // 2}:")

@@ -122,18 +122,18 @@ def test_forward_clock_jump_causes_no_suspicions() -> None:
 @pytest.mark.parametrize("jump", [False, True])
 def test_stall_after_submit_causes_no_burst(jump: bool) -> None:
     simulation, processes = cluster(3)
-    first = processes[0]
-    simulation.submit(first, Create("red"))
+    stalled = processes[1]  # the seed would also answer the pings with which the others look for it
+    simulation.submit(stalled, Create("red"))
     if jump:
-        simulation.jump(first, 60.0)
+        simulation.jump(stalled, 60.0)
     else:
-        simulation.pause(first)
+        simulation.pause(stalled)
         simulation.advance(60)
-        simulation.resume(first)
-    before = first.node.stats.sent
+        simulation.resume(stalled)
+    before = stalled.node.stats.sent
     simulation.advance(1)
-    assert first.node.stats.stalls == 1
-    assert first.node.stats.sent - before < 20
+    assert stalled.node.stats.stalls == 1
+    assert stalled.node.stats.sent - before < 20
 
 
 def test_paused_process_buffers_datagrams_until_overflow() -> None:
