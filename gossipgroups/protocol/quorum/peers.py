@@ -84,6 +84,20 @@ class Peers:
         live = self._state.live
         return {node_id for node_id in live.suspects - live.busy if node_id not in self._exits}
 
+    def outnumbers_busy_machines(self) -> bool:
+        """Return whether this node may start shards without the acks of the busy suspects.
+
+        Their kernels answer, but they may be running with their datagrams lost, and then regard this node as
+        busy. Of two such sides, only the larger one may start, or else the one with the lowest address.
+        """
+        live, nodes = self._state.live, self._state.replica.nodes
+        if live.busy.isdisjoint(self._workers.ids) or len(self.hosts) - len(live.suspects) > len(live.busy):
+            return True  # which saves visiting every node
+        present = [self._state.me, *self.in_order()]
+        heard = {str(_machine_of(nodes[node_id])) for node_id in present if node_id not in live.suspects}
+        busy = {str(_machine_of(nodes[node_id])) for node_id in present if node_id in live.busy} - heard
+        return len(heard) > len(busy) or (len(heard) == len(busy) and min(heard) < min(busy))
+
     def hosts_of(self, node_ids: Iterable[NodeId]) -> set[str]:
         """Return the hosts of nodes that are in the replica."""
         nodes = self._state.replica.nodes

@@ -205,11 +205,12 @@ class Witness:
         if is_settled_tie:
             claims.update(dict.fromkeys(silent_workers))  # they count as absent, with unknown claims
         is_informed = self._inquiries.is_informed and founding.is_founded
+        has_votes = (tally.has_majority or is_settled_tie) and self._peers.outnumbers_busy_machines()
         self._has_met_host |= tally.reached > 1
         lone_count = founding.census if founding.is_founded and not self._has_met_host else Census()
         standing = Standing(
             may_keep=has_lease,
-            may_start=has_lease and is_informed and (tally.has_majority or is_settled_tie),
+            may_start=has_lease and is_informed and has_votes,
             is_founded=founding.is_founded,
             awaits_seeds=founding.awaited is not None,
             may_be_cut_off=not lone_count.has_majority,

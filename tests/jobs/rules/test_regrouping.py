@@ -2,11 +2,50 @@
 
 import pytest
 
-from sims.jobs import Call, Cancel, Cut, End, Machine, NetworkCase, Split, Stall, Start, Wait, Work, check
+from sims.jobs import (
+    Call,
+    Cancel,
+    Cut,
+    End,
+    Loss,
+    Machine,
+    NetworkCase,
+    Split,
+    Stall,
+    Start,
+    Wait,
+    Work,
+    check,
+)
 
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("untraced")]
 
 FINDINGS = {
+    "two workers regard each other as busy when a lost host's shards become free": NetworkCase(
+        hosts="absS",
+        jobs=(Work(key="0", shards=3), Work(key="1")),
+        seeds="s",
+        cleanup=9.95,
+        seed=42208,
+        steps=(
+            Wait(seconds=2.84),
+            Split(sides=("ab",), firewall="reject"),
+            Wait(seconds=0.3),
+            Call(slots="bs"),
+            Wait(seconds=0.32),
+            Stall(host="s", hold=1.1, gap=0.005),
+            Wait(seconds=10.33),
+            Loss(share=0.4),
+            Wait(seconds=31.71),
+            Split(sides=("sa", "b")),
+            Wait(seconds=13.3),
+        ),
+        special=(
+            Machine(host="a", fixed_ports="seed"),
+            Machine(host="b", fixed_ports="seed"),
+            Machine(host="s", cleanup=7.75, fixed_ports="seed"),
+        ),
+    ),
     "a partition turns into another, and the host that is now cut off restarts": NetworkCase(
         jobs=(Work(key="0", shards=7),),
         seeds="abc",
