@@ -9,6 +9,9 @@ from sims.jobs.network.cluster import NetworkCluster, Peer
 from sims.jobs.network.overlaps import Overlap
 from sims.jobs.plain.bounds import reunion
 
+LONG_STALL = 1.0
+"""Seconds. A process with longer stalls needs one for each step of a contact."""
+
 
 def uninformed_runners(overlap: Overlap) -> list[Peer]:
     """Return the uninformed new callers that had run the shard when the overlap began.
@@ -66,6 +69,8 @@ def is_misled(overlap: Overlap, founder: Peer, caller: Peer) -> bool:
     began, until = max(founder.born, _fault_began(overlap)), min(founder.ended, started)
     owners = {overlap.old.host, overlap.new.host} - {caller.host}
     keepers = [peer for peer in cluster.peers if _keeps_memory(cluster, peer, owners, started)]
+    if not any(peer.first_call < overlap.since for peer in cluster.peers):
+        keepers = []  # without a job, no process has watched another
     responsive, blank = set[str](), set[str]()
     for time in cluster.changes(founder.born, until):
         rejecting, reached = cluster.rejecting(founder.host, time), cluster.reached(founder.host, time)
@@ -95,10 +100,11 @@ def _fault_began(overlap: Overlap) -> float:
 
 
 def _was_in_reach(cluster: NetworkCluster, host: str, founder_host: str, since: float, until: float) -> bool:
-    """Return whether a host could contact a founder. One stall that takes most of the wait prevents that."""
+    """Return whether a host could contact a founder. Stalls that take most of the wait prevent that."""
     stalls = cluster.episodes_of(host, ["stall"])
-    longest = max((min(one.ended, until) - max(one.began, since) for one in stalls), default=0.0)
-    is_awake = longest <= time_to_be_found(cluster.case) / 2
+    long_stalls = (one for one in stalls if one.ended - one.began > LONG_STALL)
+    stalled = sum(max(0.0, min(one.ended, until) - max(one.began, since)) for one in long_stalls)
+    is_awake = stalled <= time_to_be_found(cluster.case) / 2
     return is_awake and cluster.links.were_linked(founder_host, host, since, until)
 
 
