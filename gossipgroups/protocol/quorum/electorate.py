@@ -5,6 +5,9 @@ have had a lease until then. Its vote lasts as long, and at least for `RETIRE_PE
 
 Several machines can share the address of a NAT, and so one vote. Each of them uses that vote for its lease.
 It therefore counts towards a majority only while no node behind a forwarded port there is silent or absent.
+
+An absent worker that was never outvoted may have handed its jobs to new processes on its side. Late news of
+its exit shows that the sides are meeting again, so nothing starts until those processes have been found.
 """
 
 from __future__ import annotations
@@ -14,6 +17,7 @@ from math import inf
 
 from gossipgroups.config import Config
 from gossipgroups.protocol.ids import NodeId
+from gossipgroups.protocol.joining.seed_rounds import time_to_be_found
 from gossipgroups.protocol.quorum.absent import AbsentNode
 from gossipgroups.protocol.quorum.exits import Exits
 from gossipgroups.protocol.quorum.hold_time import hold_time_in, hold_time_of
@@ -50,6 +54,9 @@ class Electorate:
         """
         self.timed_out: tuple[Absence, ...] = ()
         """The workers whose claims `Config.doubt_timeout` has ended most recently."""
+        self.meets_successors_by = -inf
+        """Before this time, the successors of a worker that has exited while absent may be unknown."""
+        self._period, self._time_to_be_found = config.probe_period, time_to_be_found(config)
         self._state = state
         self._workers = workers
         self._exits = exits
@@ -87,7 +94,7 @@ class Electorate:
 
     def count(self, now: float) -> Tally:
         """Drop the absent nodes that have returned or exited, and count the votes."""
-        self._drop_accounted_for()
+        self._drop_accounted_for(now)
         silent = self.peers.silent()
         tally = self._full_tally = self._count_with(self.absent.values(), silent)
         absent_voters = self._absent_voters(silent, now)
@@ -130,12 +137,15 @@ class Electorate:
                 hosts.add((node or self.absent[node_id]).address.host)
         return {host for host in hosts if host in self._hosts}
 
-    def _drop_accounted_for(self) -> None:
+    def _drop_accounted_for(self, now: float) -> None:
         live, nodes = self._state.live, self._state.replica.nodes
         for node_id, node in list(self.absent.items()):
             has_left = node_id in nodes and nodes[node_id].status is Status.LEFT
             if has_left or node_id in live or node_id in self._exits or self._hosts.nodes_at(node.address):
                 del self.absent[node_id]
+                may_have_successor = self._is_worker(node) and node.outvoted_at == inf and node_id not in live
+                if may_have_successor and now > node.lost_at + self._period:
+                    self.meets_successors_by = now + self._time_to_be_found
 
     def follow_majority(self, tally: Tally, has_lease: bool, now: float) -> None:
         """Start or reset the time for which the absent nodes have been outvoted.
@@ -219,6 +229,7 @@ class Electorate:
         claims_end = map(self.claims_end, self.holders(now).values())
         votes_end = (self._vote_ends_at(node, tally) for node in self.absent.values())
         timers = [self._doubt_ends_at, *(node.lost_at + self._vote_time for node in self.absent.values())]
+        timers.append(self.meets_successors_by)
         return min((*claims_end, *votes_end, *(time for time in timers if now < time)), default=inf)
 
     def _vote_ends_at(self, node: AbsentNode, tally: Tally) -> float:

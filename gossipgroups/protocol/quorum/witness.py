@@ -162,6 +162,8 @@ class Witness:
         """Take an operator's word that these nodes have exited, unless they are live."""
         if dead := [node_id for node_id in node_ids if node_id not in self._state.live]:
             self.exits.add(dead, now)
+            for node_id in dead:
+                self._electorate.absent.pop(node_id, None)  # the operator vouches for their successors too
             self._deadline = -inf
 
     # Steps.
@@ -205,6 +207,7 @@ class Witness:
         if is_settled_tie:
             claims.update(dict.fromkeys(silent_workers))  # they count as absent, with unknown claims
         is_informed = self._inquiries.is_informed and founding.is_founded
+        is_informed &= now >= electorate.meets_successors_by
         has_votes = (tally.has_majority or is_settled_tie) and self._peers.outnumbers_busy_machines()
         self._has_met_host |= tally.reached > 1
         lone_count = founding.census if founding.is_founded and not self._has_met_host else Census()

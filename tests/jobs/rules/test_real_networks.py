@@ -45,6 +45,12 @@ CASES = {
         steps=(Split(("b",), "reset"), End("sa", "vanish"), Wait(5), Start("s"), Start("a"), Wait(35)),
         special=tuple(Machine(host, nat=1) for host in "abs"),
     ),
+    "late news of an exit on the other side of a tie": NetworkCase(
+        hosts="abcs",
+        seeds="s",
+        jobs=(Work(shards=7),),
+        steps=(Split(("bs",)), Wait(20), Start("B"), Wait(3), End("b"), Wait(3), Split(), Wait(15)),
+    ),
     "owner with a slower preset": replace(TRIO, steps=CUT_OFF, special=(Machine("a", preset="wan"),)),
     "owner with a longer drain_timeout": replace(
         TRIO,
