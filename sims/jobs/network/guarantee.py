@@ -92,7 +92,11 @@ ASSUMPTIONS: dict[str, Callable[[Overlap], bool]] = {
 
 
 def _has_old_founder(overlap: Overlap) -> bool:
-    """Return whether an uninformed caller without the founding rule ran the shard, or could vouch."""
+    """Return whether a new caller without the founding rule ran the shard, or could vouch for one."""
+    cluster, new = overlap.cluster, overlap.new
+    successor = next(peer for peer in cluster.peers if peer is new.member)
+    if successor.is_old and cluster.began < successor.born and cluster.first_run_of(successor) == new.started:
+        return True  # it may not have waited for the members that were in reach
     founders = (peer for caller in uninformed_runners(overlap) for peer in founders_of(overlap, caller))
     return any(peer.is_old for peer in set(founders).intersection(uninformed_callers(overlap)))
 
