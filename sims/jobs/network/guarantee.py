@@ -140,6 +140,9 @@ def _is_new_voter(cluster: NetworkCluster, peer: Peer, observer: str, since: flo
     if not earlier:
         return True
     last = max(earlier, key=lambda one: one.stopping)
+    was_never_met = peer.host not in links.side_of(observer, last.joined, min(last.ended, peer.joined))
+    if was_never_met and last.joined > cluster.began and _is_new_voter(cluster, last, observer, since):
+        return True
     if last.has_vanished:
         return peer.joined + reunion(case) - last.ended >= retirement(case)
     has_exited = last.stopping <= peer.joined + reunion(case)
