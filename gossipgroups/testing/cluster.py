@@ -16,6 +16,7 @@ from gossipgroups.introspection import name_of
 from gossipgroups.process.logs import error_hook, warning_hook
 from gossipgroups.runtime.tracing import current_tracer
 from gossipgroups.testing.history import Fault, Note
+from gossipgroups.testing.hosts import host_of, hosts_of, is_worker
 from gossipgroups.testing.medium import Line
 from gossipgroups.testing.network import SimulatedNetwork
 from gossipgroups.testing.recorder import ProcessRecorder, Recorder
@@ -55,6 +56,8 @@ class Action(Protocol):
 class Cluster:
     """The hosts of a running schedule. Custom steps control them through these methods.
 
+    A worker, such as "alpha/1", takes the place of a host in all attributes. The methods also accept "alpha".
+
     With `keep_going`, an exception of a program or a callback is only recorded, and added to `errors`.
     """
 
@@ -72,6 +75,11 @@ class Cluster:
         self._run_on_host = run
         self._program = program
         self._hosts = tuple(hosts)
+        for worker in filter(is_worker, self._hosts):
+            if host_of(worker) in self._hosts:
+                raise InvalidValue(
+                    f"cannot run both {host_of(worker)!r} and its worker {worker!r}; list only the workers"
+                )
         self.recorder: Recorder = recorder or Recorder(self._hosts)
         self._keep_going = keep_going
         self.errors: list[tuple[float, str, BaseException]] = []
@@ -115,63 +123,72 @@ class Cluster:
 
     def start(self, host: str) -> bool:
         """Start the program on a host. Return `False` if it is already running."""
-        if self._is_running(host):
-            return False
-        self._finished.discard(host)
-        self.is_deserted = False
-        self._scopes[host] = scope = trio.CancelScope()
-        previous = self._ended.get(host)
-        self._ended[host] = ended = trio.Event()
-        self._nursery.start_soon(self._run, host, scope, previous, ended)
-        return True
+        down = [name for name in self._programs_of(host) if name not in self._scopes]
+        for name in down:
+            self._finished.discard(name)
+            self.is_deserted = False
+            self._scopes[name] = scope = trio.CancelScope()
+            previous = self._ended.get(name)
+            self._ended[name] = ended = trio.Event()
+            self._nursery.start_soon(self._run, name, scope, previous, ended)
+        return bool(down)
 
     def stop(self, host: str) -> bool:
         """Cancel a host's program so that its coordinators leave. Return `False` if it is not running."""
-        if not self._is_running(host):
-            return False
-        self._stopped[host] = self._ended[host]
-        self.resume(host)
-        self.recorder.change(host, "stopping")
-        return self._end(host)
+        running = [name for name in self._programs_of(host) if name in self._scopes]
+        for name in running:
+            self._stopped[name] = self._ended[name]
+            self.resume(name)
+            self.recorder.change(name, "stopping")
+            self._end(name)
+        return bool(running)
 
     def crash(self, host: str, *, silent: bool = False) -> bool:
         """Crash a host's program, or the machine if `silent`. Return `False` if it has exited.
 
         This also interrupts the cleanup of a program that was stopped.
         """
-        was_running = self._is_running(host)
-        self.recorder.change(host, "crashed")
+        programs = self._programs_of(host, is_whole_host=silent)
+        running = [name for name in programs if name in self._scopes]
+        for name in programs:
+            self.recorder.change(name, "crashed")
         try:
             self.network.crash(host, silent=silent)
         except InvalidValue:  # no process exists, though one may be about to start
-            if not was_running:
+            if not running:
                 return False
-        self._stopped.pop(host, None)
-        self.resume(host)
-        return self._end(host) if was_running else True
+        for name in programs:
+            self._stopped.pop(name, None)
+            self.resume(name)
+        for name in running:
+            self._end(name)
+        return True
 
     def pause(self, host: str, *, busy: bool = False) -> bool:
         """Pause a host, or only its program if `busy`. Return `False` if it is down or already paused.
 
         This also suspends the cleanup of a program that was stopped.
         """
-        if not self._is_alive(host) or host in self._paused:
+        programs = self._programs_of(host, is_whole_host=not busy)
+        active = [name for name in programs if self._is_alive(name) and name not in self._paused]
+        if not active:
             return False
-        self._paused[host] = "busy" if busy else "paused"
-        self.recorder.change(host, self._paused[host])
-        self.network.pause(host, busy=busy)
+        # A frozen machine also holds up the workers that are started meanwhile.
+        for name in active if busy else programs:
+            self._paused[name] = "busy" if busy else "paused"
+            self.recorder.change(name, self._paused[name])
+            self.network.pause(name, busy=busy)
         return True
 
     def resume(self, host: str) -> bool:
         """Resume a host. Return `False` if it is not paused."""
-        self._check_host(host)
-        if host not in self._paused:
-            return False
-        del self._paused[host]
-        self._resumed_at[host] = trio.current_time()
-        self.recorder.change(host, "resumed")
-        self.network.resume(host)
-        return True
+        paused = self._paused_with(host)
+        for name in paused:
+            del self._paused[name]
+            self._resumed_at[name] = trio.current_time()
+            self.recorder.change(name, "resumed")
+            self.network.resume(name)
+        return bool(paused)
 
     def calm(self) -> None:
         """Clear all faults, without restarting programs that have exited."""
@@ -258,17 +275,22 @@ class Cluster:
             self.happened[type(action).__name__] += 1
         return result is not False
 
-    def _check_host(self, host: str) -> None:
-        if host not in self._hosts:
+    def _programs_of(self, host: str, *, is_whole_host: bool = False) -> list[str]:
+        """Return the programs that a name means. With `is_whole_host`, a worker includes its siblings."""
+        if host in self._hosts and not (is_whole_host and is_worker(host)):
+            return [host]
+        if host not in self._hosts and host not in hosts_of(self._hosts):
             raise InvalidValue(f"unknown host {host!r}; choose from {', '.join(self._hosts)}")
+        return [name for name in self._hosts if host_of(name) == host_of(host)]
 
-    def _is_running(self, host: str) -> bool:
-        self._check_host(host)
-        return host in self._scopes
+    def _paused_with(self, host: str) -> list[str]:
+        """Return the programs that resume with this one, because a frozen machine resumes as a whole."""
+        programs = self._programs_of(host, is_whole_host=self._paused.get(host) == "paused")
+        return [name for name in programs if name in self._paused]
 
     def _is_alive(self, host: str) -> bool:
         """Return whether a host's program is running or cleaning up."""
-        return self._is_running(host) or (host in self._stopped and not self._stopped[host].is_set())
+        return host in self._scopes or (host in self._stopped and not self._stopped[host].is_set())
 
     def fail(self, error: BaseException) -> None:
         """Abort the run with `error`."""
@@ -318,11 +340,11 @@ class Cluster:
         if previous is not None:
             await previous.wait()  # even if this instance was cancelled before it started
         ended.set()
-        if not self._is_alive(host):
-            self.resume(host)  # a pause can hit an instance that was stopped before it had a process
         if self._scopes.get(host) is scope and not self._errors:
             self._finished.add(host)
             self._end(host)
+        if not any(map(self._is_alive, self._paused_with(host))):
+            self.resume(host)  # a pause can hit an instance that was stopped before it had a process
 
     def _trace(self, host: str) -> ProcessRecorder:
         """Record the process that the current task is about to start."""
@@ -334,11 +356,9 @@ class Cluster:
         warning_hook.set(process.warned)
         return process
 
-    def _end(self, host: str) -> bool:
-        self.resume(host)
+    def _end(self, host: str) -> None:
         self._scopes.pop(host).cancel()
         self._nursery.start_soon(self._expect_exit, host, self._ended[host])
-        return True
 
     async def _expect_exit(self, host: str, ended: trio.Event) -> None:
         while not ended.is_set():

@@ -11,6 +11,7 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
+from gossipgroups.testing.hosts import host_of, is_worker, workers_of
 from gossipgroups.testing.patterns import WAIT_DIGITS, Actions
 from gossipgroups.testing.schedule import Schedule
 from gossipgroups.testing.steps import (
@@ -86,7 +87,7 @@ def edits_of(draft: Draft, faults: Collection[type[Step]], targets: Sequence[str
     targets = list(dict.fromkeys(targets))
     if Crash in faults:
         yield partial(_reduce_to, Crash(targets[0]))
-        for host in targets[:LOST_MACHINES]:
+        for host in _machines(targets)[:LOST_MACHINES]:
             yield partial(_reduce_to, Crash(host, silent=True))
     for block in _blocks(len(draft.steps)):
         yield partial(_remove_steps, block)
@@ -102,6 +103,13 @@ def edits_of(draft: Draft, faults: Collection[type[Step]], targets: Sequence[str
         if may_become_a_lost_machine or _milder_form(step) is not None:
             yield partial(_make_milder, position)
     yield partial(_use_first_hosts, targets)
+    if any(map(is_worker, targets)):
+        for position in range(len(draft.steps)):
+            yield partial(_narrow_to_worker, targets, position)
+
+
+def _machines(targets: Sequence[str]) -> list[str]:
+    return [name for name in targets if not is_worker(name)]
 
 
 def _blocks(count: int) -> list[range]:
@@ -161,6 +169,15 @@ def _make_milder(position: int, draft: Draft) -> Draft:
     return Draft(tuple(steps), draft.waits, draft.seed)
 
 
+def _narrow_to_worker(targets: Sequence[str], position: int, draft: Draft) -> Draft:
+    steps = list(draft.steps)
+    match step := steps[position]:
+        case Crash(host, silent=False) | Stop(host) | Busy(host) if workers := workers_of(host, targets):
+            steps[position] = replace(step, host=workers[0])
+            return replace(draft, steps=tuple(steps))
+    return draft
+
+
 def _reduce_to(step: Step, draft: Draft) -> Draft:
     steps = [kept for kept in draft.steps if kept is not None]
     waits = [seconds for seconds in draft.waits if seconds]
@@ -177,7 +194,12 @@ def _use_first_hosts(targets: Sequence[str], draft: Draft) -> Draft:
 
     def rename(host: str) -> str:
         if host in targets and host not in names:
-            names[host] = targets[len(names)]
+            if is_worker(host):
+                machine = rename(host_of(host))
+                unused = (name for name in workers_of(machine, targets) if name not in names.values())
+                names[host] = next(unused, machine)  # the new machine may have fewer workers
+            else:
+                names[host] = next(name for name in _machines(targets) if name not in names.values())
         return names.get(host, host)
 
     def rename_in(step: Step | None) -> Step | None:
@@ -187,7 +209,8 @@ def _use_first_hosts(targets: Sequence[str], draft: Draft) -> Draft:
             case Cut(source, target):
                 return Cut(rename(source), rename(target))
             case Partition(hosts):
-                return Partition(rename(host) for host in targets if host in hosts)
+                renamed = {rename(host) for host in targets if host in hosts}
+                return Partition(renamed | hosts.difference(targets))
         return step
 
     return replace(draft, steps=tuple(map(rename_in, draft.steps)))

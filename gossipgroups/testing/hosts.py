@@ -2,13 +2,40 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
+from collections.abc import Iterable
 
 from gossipgroups.process.logs import warning_hook
 
 ANY = "0.0.0.0"  # noqa: S104
 LOOPBACK = "127.0.0.1"
 """The host of code that is not started by `SimulatedNetwork.run`."""
+_WORKER = re.compile(r"(.+)/[0-9]+")
+
+
+def host_of(name: str) -> str:
+    """Return the host of a worker, such as "alpha" for "alpha/1". Any other name is that of a host."""
+    return match[1] if (match := _WORKER.fullmatch(name)) else name
+
+
+def is_worker(name: str) -> bool:
+    """Return whether a name means one of several processes on a host."""
+    return host_of(name) != name
+
+
+def hosts_of(names: Iterable[str]) -> list[str]:
+    """Return the names, with each host in place of all its workers."""
+    hosts: list[str] = []
+    for name in names:
+        if not is_worker(name) or host_of(name) not in hosts:
+            hosts.append(host_of(name))
+    return hosts
+
+
+def workers_of(host: str, names: Iterable[str]) -> list[str]:
+    """Return those of the names that are workers of this host."""
+    return [name for name in names if is_worker(name) and host_of(name) == host]
 
 
 class Hosts:

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
-from functools import partial
 from random import Random
 
+from gossipgroups.testing.hosts import host_of
 from gossipgroups.testing.steps import BadLines, Busy, Crash, Partition, Pause, Start, Step, Stop
 
 Range = tuple[float, float]
@@ -49,15 +49,17 @@ def draw_wait(rng: Random, ranges: Sequence[Range]) -> float:
 
 
 class Patterns:
-    """The patterns that use only these types of fault, on these hosts."""
+    """The patterns that use only these types of fault, on these hosts and workers."""
 
     def __init__(self, faults: Collection[type[Step]], targets: Sequence[str]) -> None:
         self._targets = list(dict.fromkeys(targets))
-        self._exits: list[Callable[[str], Step]] = []
+        self._losable = [name for name in self._targets if host_of(name) in self._targets]
+        """The targets whose machine may fail too, because it has no spare worker."""
+        self._exits: list[Callable[[str], Crash | Stop]] = []
         self._silences: list[Callable[[str], Step]] = []
         if Crash in faults:
-            self._exits += [Crash, partial(Crash, silent=True)]
-            self._silences.append(partial(Crash, silent=True))
+            self._exits += [Crash, self._lose_machine]
+            self._silences.append(self._lose_machine)
         if Stop in faults:
             self._exits += [Stop, Stop]  # as frequent as both kinds of crash
         if Partition in faults:
@@ -71,19 +73,22 @@ class Patterns:
         if self._exits and len(self._targets) > 1:
             self._weights[self._restart_in_turn] = 2
             self._weights[self._restart_together] = 1
-        if self._silences:
+        if self._silences and self._losable:
             self._weights[self._fall_silent] = 2
-        if Crash in faults and Stop in faults:
+        if Crash in faults and Stop in faults and self._losable:
             self._weights[self._lose_while_draining] = 1
         if self._exits and BadLines in faults:
             self._weights[self._exit_during_transfers] = 2
-        if Crash in faults and Busy in faults:
+        if Crash in faults and Busy in faults and self._losable:
             self._weights[self._hang_and_reboot] = 3
 
     def draw(self, rng: Random, most: int) -> Actions:
         """Return the beginning of a schedule, which may be empty, with at most `most` faults."""
         [pattern] = rng.choices(list(self._weights), list(self._weights.values()))
         return [] if pattern is None or most < FEWEST_FAULTS else pattern(rng, most)
+
+    def _lose_machine(self, name: str) -> Crash:
+        return Crash(host_of(name), silent=True) if name in self._losable else Crash(name)
 
     def _restart_in_turn(self, rng: Random, most: int) -> Actions:
         end, pace = rng.choice(self._exits), rng.choice(ROLLOUT_WAITS)
@@ -110,14 +115,16 @@ class Patterns:
 
     def _restart_together(self, rng: Random, most: int) -> Actions:
         (first, second), end = rng.sample(self._targets, 2), rng.choice(self._exits)
-        return [end(first), end(second), draw_wait(rng, WAITS), Start(first), Start(second)]
+        exits = [end(first), end(second)]
+        return [*exits, draw_wait(rng, WAITS), *(Start(step.host) for step in exits)]
 
     def _fall_silent(self, rng: Random, most: int) -> Actions:
-        return [rng.choice(self._silences)(rng.choice(self._targets)), draw_wait(rng, SILENCE_WAITS)]
+        silence = rng.choice(self._silences)
+        return [silence(host_of(rng.choice(self._losable))), draw_wait(rng, SILENCE_WAITS)]
 
     def _lose_while_draining(self, rng: Random, most: int) -> Actions:
-        host = rng.choice(self._targets)
-        return [Stop(host), draw_wait(rng, DRAIN_WAITS), Crash(host, silent=True)]
+        host = rng.choice(self._losable)
+        return [Stop(host), draw_wait(rng, DRAIN_WAITS), self._lose_machine(host)]
 
     def _exit_during_transfers(self, rng: Random, most: int) -> Actions:
         # On slow links, requests are often under way, especially those of a program that has just started.
@@ -125,9 +132,10 @@ class Patterns:
 
     def _hang_and_reboot(self, rng: Random, most: int) -> Actions:
         # The hung program's kernel accepts requests, which then get neither a reply nor a reset.
-        host = rng.choice(self._targets)
-        return [Busy(host), draw_wait(rng, HANG_WAITS), Crash(host, silent=True), Start(host)]
+        host = rng.choice(self._losable)
+        return [Busy(host), draw_wait(rng, HANG_WAITS), self._lose_machine(host), Start(host_of(host))]
 
 
-def _restart(rng: Random, end: Callable[[str], Step], host: str) -> Actions:
-    return [end(host), draw_wait(rng, RESTART_WAITS), Start(host)]
+def _restart(rng: Random, end: Callable[[str], Crash | Stop], host: str) -> Actions:
+    step = end(host)
+    return [step, draw_wait(rng, RESTART_WAITS), Start(step.host)]

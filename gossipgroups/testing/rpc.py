@@ -18,7 +18,7 @@ from gossipgroups.errors import InvalidValue, shortened
 from gossipgroups.process.futures import Future
 from gossipgroups.process.logs import error_hook
 from gossipgroups.protocol.ids import Address
-from gossipgroups.testing.hosts import LOOPBACK
+from gossipgroups.testing.hosts import LOOPBACK, is_worker
 from gossipgroups.testing.network import SimulatedNetwork
 from gossipgroups.testing.process import Process
 from gossipgroups.testing.recorder import describe_error
@@ -43,7 +43,7 @@ async def call(host: str, function: Callable[..., Any], /, *args: Any, **kwargs:
     test even if the reply is lost.
 
     Args:
-        host: The name or address of the simulated host.
+        host: The name or address of the simulated host, or the name of one of its workers.
         function: A sync or async function. It runs as a task of the host's oldest running program, so it is
             paused and killed with that program.
         *args: The function's arguments. They and its result are not copied, and neither their size nor a
@@ -151,12 +151,17 @@ class Exchange:
             return  # its kernel cannot have retransmitted
         if self._target.host in self._udp.silent:  # the machine went down while the request was in flight
             self.send_request()
-        elif processes := self._network._processes_on([self._target.host]):
+        elif processes := self._find_servers():
             self._server = processes[0]
             self._server.at_exit[self._on_server_exit] = None
             self._server.start_task(self._serve)
         else:
             self._reply(None, OSError(errno.ECONNREFUSED, f"no program is running on {self._host}"))
+
+    def _find_servers(self) -> list[Process]:
+        if is_worker(self._host):
+            return self._network._processes_of(self._host)
+        return self._network._processes_on([self._target.host])
 
     async def _serve(self) -> None:
         result, error = None, None

@@ -45,7 +45,8 @@ class Schedule:
     Write one by hand, or let `schedules` draw them. The guide is docs/testing.md.
 
     Attributes:
-        hosts: The names of the simulated hosts.
+        hosts: The names of the simulated hosts. To run several processes on alpha, list its workers instead:
+            `"alpha/1"`, `"alpha/2"`. See docs/simulated-network.md#workers.
         steps: The faults, the steps that end them, and the waits between them. A step that does not apply,
             such as the crash of a program that has exited, does nothing.
         seed: The random seed, which makes the run repeatable. See docs/testing.md#reproducibility.

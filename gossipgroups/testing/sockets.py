@@ -85,8 +85,8 @@ class SimulatedDatagrams:
 
     @property
     def stalled(self) -> bool:
-        """Whether the host is paused, or the process has crashed."""
-        return self._has_crashed or self.address.host in self._udp.paused
+        """Whether the host is paused, or the process is busy or has crashed."""
+        return self._has_crashed or self.address.host in self._udp.paused or self.owner in self._udp.busy
 
     @property
     def has_waiting(self) -> bool:
@@ -177,6 +177,8 @@ class SimulatedUdp:
         self.on_send: Callable[[Packet], None] | None = None
         """Called with every datagram that a socket sends, even if it is then lost."""
         self.paused: set[str] = set()
+        self.busy: set[object] = set()
+        """The owners of sockets that are suspended while the rest of their host runs."""
         self.silent: set[str] = set()
         """Hosts that are down and therefore send no ICMP errors."""
         self.tcp: Tcp = Tcp(self.medium, self.silent, trio.current_time, self.call_at)

@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 from gossipgroups.settings.environment import VARIABLES
 from gossipgroups.testing.history import JobName
+from gossipgroups.testing.hosts import host_of, hosts_of
 
 MIN_JOIN_TIME = 3.0
 """Seconds without faults in which coordinators that can meet do so."""
@@ -39,7 +40,7 @@ class VacuityCheck:
         self._first_starts: dict[str, float] = {}
         """When each host first tried to start a coordinator."""
         self._start_error: Exception | None = None
-        self._have_hosts_met = False
+        self._have_hosts_met = self._have_workers_met = False
         self._first_job: JobName | None = None
         self._has_job_started = False
         self._job_calls: Counter[JobName] = Counter()
@@ -58,9 +59,12 @@ class VacuityCheck:
         """Record a start that reached no seed."""
         self._start_error = self._start_error or error
 
-    def hosts_met(self) -> None:
-        """Record that a node has seen a node of another host."""
-        self._have_hosts_met = True
+    def node_seen(self, observer: str, seen: str | None) -> None:
+        """Record that a host or worker has seen a node of `seen`, which is `None` if it is unknown."""
+        if seen is None or host_of(seen) != host_of(observer):
+            self._have_hosts_met = True
+        elif seen != observer:
+            self._have_workers_met = True
 
     def job_offered(self, job: JobName) -> None:
         """Record that a program is willing to run a job."""
@@ -83,7 +87,9 @@ class VacuityCheck:
     def find_no_cluster(self) -> Vacuity | None:
         """Return the finding that no cluster formed, if the hosts tried to form one."""
         has_tried_to_meet = len(self._first_starts) > 1 or self._start_error is not None
-        if self._have_hosts_met or not has_tried_to_meet:
+        is_one_host = len(hosts_of(self._first_starts)) == 1
+        has_formed = self._have_hosts_met or (is_one_host and self._have_workers_met)
+        if has_formed or not has_tried_to_meet:
             return None
         text = f"no cluster formed, so nothing was tested: {self._explain_no_cluster()}"
         return Vacuity(text, self._start_error, is_proven=self._had_time_to_meet())
@@ -115,8 +121,10 @@ class VacuityCheck:
         if self._start_error is not None:
             text = str(self._start_error)
         else:
+            hosts = hosts_of(self._first_starts)
+            names = hosts if len(hosts) > 1 else self._first_starts
             text = (
-                f"the coordinators on {', '.join(sorted(self._first_starts))} never saw each other; give "
+                f"the coordinators on {', '.join(sorted(names))} never saw each other; give "
                 "them the same cluster name and keys, and either no seeds or simulated hosts as seeds"
             )
         if os.environ.get(variable := VARIABLES["seeds"]):
