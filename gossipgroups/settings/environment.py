@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 import socket
-from collections.abc import Container, Iterator
+from collections.abc import Callable, Container, Iterator
 from contextvars import ContextVar
 from functools import cache
 
@@ -34,6 +34,10 @@ SUFFIX_BYTES = 4
 
 simulated_member_id: ContextVar[str | None] = ContextVar("gossipgroups.simulated_member_id", default=None)
 """The default member id of a simulated process, which shares its host name and pid with all others."""
+member_id_hook: ContextVar[Callable[[str, str], str] | None] = ContextVar(
+    "gossipgroups.member_id_hook", default=None
+)
+"""In a schedule, turns the default member id and the cluster of a starting coordinator into its id."""
 
 
 def read_environment(*, skip: Container[str] = ()) -> dict[str, str]:
@@ -146,6 +150,12 @@ def _similar_setting(name: str) -> str | None:
 def default_member_id() -> str:
     """Return the member id for this process: "hostname-suffix-pid". Scripts read the pid from its end."""
     return simulated_member_id.get() or f"{socket.gethostname()}-{_random_suffix(os.getpid())}-{os.getpid()}"
+
+
+def starting_member_id(cluster: str) -> str:
+    """Return the member id of a coordinator that was given none, and now starts in this cluster."""
+    hook = member_id_hook.get()
+    return default_member_id() if hook is None else hook(default_member_id(), cluster)
 
 
 @cache
