@@ -15,6 +15,7 @@ from gossipgroups.errors import InvalidValue, SeedsUnreachable, first_exception
 from gossipgroups.introspection import name_of
 from gossipgroups.process.logs import error_hook, warning_hook
 from gossipgroups.runtime.tracing import current_tracer
+from gossipgroups.settings.environment import member_id_hook
 from gossipgroups.testing.history import Fault, Note
 from gossipgroups.testing.hosts import host_of, hosts_of, is_worker
 from gossipgroups.testing.medium import Line
@@ -354,6 +355,7 @@ class Cluster:
             process.change(self._paused[host])
         current_tracer.set(process)
         warning_hook.set(process.warned)
+        member_id_hook.set(process.unused_member_id)
         return process
 
     def _end(self, host: str) -> None:

@@ -220,6 +220,35 @@ def test_wrong_names_are_refused(schedule, message):
         schedule.play(idle, backend="trio")
 
 
+def default_ids(second_url, *, is_first_open):
+    ids = []
+
+    async def program(host):
+        async with gg.get_coordinator("gossip:///shop") as first:
+            ids.append(first.member_id)
+            if is_first_open:
+                await open_second()
+        await open_second()
+
+    async def open_second():
+        async with gg.get_coordinator(second_url) as second:
+            ids.append(second.member_id)
+            await asyncio.Event().wait()
+
+    Schedule(("alpha",)).play(program, backend="asyncio", within=0)
+    return ids
+
+
+def test_second_coordinator_of_a_process_gets_another_default_id_with_a_warning():
+    with pytest.warns(RuntimeWarning, match="a real process gives them all the same"):
+        assert default_ids("gossip:///shop", is_first_open=True) == ["alpha-1", "alpha-1-2"]
+
+
+@pytest.mark.parametrize(("url", "is_first_open"), [("gossip:///shop", False), ("gossip:///bank", True)])
+def test_coordinators_that_cannot_conflict_share_the_default_id_as_in_a_real_process(url, is_first_open):
+    assert default_ids(url, is_first_open=is_first_open) == ["alpha-1", "alpha-1"]
+
+
 def drawn_steps(**options):
     steps = set()
 
