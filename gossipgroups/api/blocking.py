@@ -201,7 +201,7 @@ class BlockingCoordinator(Lifecycle):
 
     `with` and `async with` start it on entry and stop it on exit. After `async with`, callbacks and handlers
     run in the event loop, and may be async. After `with` or `start`, they run in the library's threads.
-    During a block in the main thread, an unhandled SIGTERM stops it gracefully; see docs/process.md#signals.
+    Started in the main thread, it makes an unhandled SIGTERM graceful; see docs/process.md#signals.
 
     Most methods return a `Request`, which also delivers the errors of the operation. Calls that need the
     cluster raise `CoordinatorClosed` unless the coordinator is running. Reads never contact peers.
@@ -433,9 +433,10 @@ class BlockingCoordinator(Lifecycle):
     def wait_stopped(self) -> Request[None]:
         """Wait until the coordinator has stopped.
 
-        A crashed coordinator is no longer a member, and does not restart itself. A long-running program
-        should therefore wait for this request beside its other work, and then exit or start a new
-        coordinator.
+        A crashed coordinator is no longer a member. It restarts itself only if it has `on_ready`, and this
+        method has not been called since its start. Any other long-running program should therefore wait for
+        this request beside its other work, and then exit or start a new coordinator. After SIGTERM, the wait
+        is interrupted with the rest of the program.
 
         Raises `CoordinatorClosed` if the coordinator was never started. The request raises it if the
         coordinator crashed, or failed to bind or join, with the original exception as its `__cause__`.
@@ -443,6 +444,7 @@ class BlockingCoordinator(Lifecycle):
         if self._ending is None and not self._launched:
             self._check_started()
         self._handle.check_process()
+        self._end_recovery()  # the program has taken charge
         return _untracked(self._handle.outcome)
 
     def renew_lease(self) -> None:  # noqa: D102 - inherited docstring
@@ -585,7 +587,7 @@ def get_coordinator(
             cluster. See docs/deployment.md#seeds.
         on_ready: A function to call with the coordinator once it has joined the cluster. A start then waits
             at most a second for the seeds, and keeps trying in the background. If the function raises, the
-            coordinator stops. See docs/process.md#starting-in-the-background.
+            coordinator stops, and then starts again. See docs/process.md#starting-in-the-background.
 
     Options of the URL:
         - `bind`: the local "host:port". The default is a free port: on loopback if there are no seeds, or if

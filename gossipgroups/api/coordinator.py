@@ -23,9 +23,10 @@ from gossipgroups.api.exit import stop_at_exit
 from gossipgroups.api.membership import Membership
 from gossipgroups.api.node_task import start_node_task
 from gossipgroups.api.seed_function import Find, in_this_run
+from gossipgroups.api.stop_steps import Holder
 from gossipgroups.api.streams.events import EventStream
 from gossipgroups.api.streams.queue import STREAM_BUFFER, check_stream
-from gossipgroups.api.termination import enter_block, leave_block
+from gossipgroups.api.termination import current_stopper, note_process
 from gossipgroups.api.views import ViewStream
 from gossipgroups.config import Config
 from gossipgroups.errors import InvalidValue, first_exception, shortened
@@ -370,19 +371,21 @@ async def run_coordinator(
     handle = NodeHandle(settings, EventLoop(call_soon, stack_reader(), threading.get_ident()))
     runner = NodeRunner(handle, network)
     body_error: BaseException | None = None
+    stopper, body = current_stopper(), trio.CancelScope()
     try:
-        enter_block(handle)
+        stopper.hold(Holder(handle, settings.config.drain_timeout, call_soon, cancel=body.cancel))
         async with trio.open_nursery() as nursery:
             coordinator = Coordinator(handle, nursery)
             try:
-                if network is KERNEL:
-                    stop_at_exit(handle, coordinator._callbacks)
+                stop_at_exit(handle, coordinator._callbacks)
+                note_process(handle)
                 if isolation == "thread" and network is KERNEL:
                     thread.spawn(runner.run, runner.abandon)
                 else:
                     start_node_task(runner, handle, network, nursery)
-                await wait_for(handle.ready)
-                yield coordinator
+                with body:
+                    await wait_for(handle.ready)
+                    yield coordinator
             except BaseException as error:
                 # Re-raise outside the nursery, which would wrap it in an exception group.
                 body_error = error
@@ -400,11 +403,11 @@ async def run_coordinator(
         elif errors is not None or body_error is None:
             raise
     finally:
-        if (process_end := leave_block(handle)) is not None:
-            with trio.CancelScope(shield=True):
-                await wait_for(process_end)
+        stopper.release(handle)
     if body_error is not None:
         raise body_error
+    if body.cancel_called and (stop := stopper.stop) is not None:
+        raise stopper.unwind(stop)
 
 
 def _are_all_signals(errors: BaseExceptionGroup[BaseException]) -> bool:

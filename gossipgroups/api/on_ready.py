@@ -11,8 +11,32 @@ from gossipgroups.api.callables import needs_event_loop
 from gossipgroups.api.exit import draining
 from gossipgroups.errors import CoordinatorClosed, InvalidValue
 from gossipgroups.introspection import name_of
+from gossipgroups.process.futures import Future
 from gossipgroups.process.logs import logger, report_error
+from gossipgroups.protocol.backoff import backoff
 from gossipgroups.runtime.handle import NodeHandle
+
+FIRST_RESTART, MAX_RESTART = 1.0, 30.0
+"""Seconds before a failed run is restarted. They double with each failure."""
+
+
+class Recovery:
+    """The restarts that follow one start. Nothing else would notice that a web server's worker has failed."""
+
+    def __init__(self) -> None:
+        self.ended: Future[None] = Future()
+        self._failures = 0
+
+    def next_delay(self, failed: NodeHandle) -> float:
+        """Announce a restart, and return the seconds until then."""
+        seconds = backoff(self._failures, initial=FIRST_RESTART, maximum=MAX_RESTART)
+        self._failures += 1
+        logger.warning(
+            "coordinator %(coordinator)r has failed, and starts again in %(seconds)g s",
+            coordinator=failed.settings.name,
+            seconds=seconds,
+        )
+        return seconds
 
 
 def run_in_thread(handle: NodeHandle, call: Callable[[], object]) -> None:
@@ -53,13 +77,18 @@ def _stop_on_error(handle: NodeHandle) -> Iterator[None]:
         # A stop interrupts calls and jobs by design, and a crash has already been logged.
         if is_ending and _is_interruption(error):
             return
-        logger.exception(
-            "coordinator %(coordinator)r is stopping because its start or its on_ready function failed",
-            coordinator=handle.settings.name,
-        )
-        report_error(error)
-        if not handle.is_forked:
-            handle.fail(error)
+        report_failure(handle, error)
+
+
+def report_failure(handle: NodeHandle, error: BaseException) -> None:
+    """Log the exception that is being handled, and stop the run."""
+    logger.exception(
+        "coordinator %(coordinator)r is stopping because its start or its on_ready function failed",
+        coordinator=handle.settings.name,
+    )
+    report_error(error)
+    if not handle.is_forked:
+        handle.fail(error)
 
 
 def _is_interruption(error: Exception) -> bool:

@@ -1,152 +1,132 @@
-"""Stops gracefully at SIGTERM while the main thread is in a coordinator's block, if nothing handles it.
-
-The program is not interrupted. Another thread stops the coordinators, because the main thread may be blocked,
-or may have to run the cleanup of async jobs. That thread then ends the process, as the signal would have.
-The exit of the last block waits for that end, so that the program neither goes on nor prints a traceback.
-
-Only the main thread can change a signal's handler, so the default action is restored at the signal.
-"""
-
-from __future__ import annotations
+"""Takes the steps of `stop_steps.py` in a real process, with a signal handler and a thread."""
 
 import os
 import signal
 import sys
-from collections.abc import Callable
+from collections.abc import Iterator
 from contextlib import suppress
-from functools import cache
+from contextvars import ContextVar
+from functools import partial
 from types import FrameType
-from typing import NoReturn
+from weakref import WeakKeyDictionary, ref
 
-from gossipgroups.api.exit import stop_before_kill
+from gossipgroups.api import interruption
+from gossipgroups.api.exit import Wait, current_exit, finish
+from gossipgroups.api.stop_steps import Holder, Stop, Stopper
+from gossipgroups.process import c_signals
 from gossipgroups.process.futures import Future
-from gossipgroups.process.green_threads import NativeLocal, NativeThread, runs_signal_handlers
-from gossipgroups.process.logs import logger
+from gossipgroups.process.green_threads import NativeLocal, NativeThread, main_thread_id, runs_signal_handlers
+from gossipgroups.runtime.handle import NodeHandle
 from gossipgroups.transport.network import KERNEL, current_network
 
-BLOCK_TIMEOUT = 1.0
-"""Seconds for the program to leave its blocks after the stop, which may have woken its `finally` clauses."""
 FLUSH_TIMEOUT = 1.0
 """Seconds for writing buffered output, whose reader may be stuck."""
-CHAINED_TIMEOUT = 10.0
-"""Seconds after which a later handler that has passed the signal on has probably relied on ours."""
-INIT_PID = 1
-"""The kernel ignores the default action of a signal for this process, as in a container."""
 
 
-class _State:
+class _RealStopper(Stopper):
     def __init__(self) -> None:
-        self.pid = os.getpid()
-        self.blocks: list[object] = []
-        """The owner of each block that the main thread has entered."""
-        self.is_terminating = False
-        self.blocks_ended: Future[None] = Future()
-        self.c_handler: int | None = None
-        """The address of the interpreter's function that calls `_on_sigterm`."""
+        super().__init__()
+        self._pid = os.getpid()
+        self._address: int | None = None
+        """That of the interpreter's function that calls this handler."""
+        self._is_waking = False
+        """Whether the next signal is to interrupt the program."""
+        self._is_exit_prepared = False
 
+    def hold(self, holder: Holder) -> None:
+        if current_network.get() is KERNEL:
+            super().hold(holder)
 
-_state = _State()
+    def __call__(self, number: int, frame: FrameType | None) -> None:
+        if os.getpid() != self._pid:  # after a fork, in which C code may have skipped the hooks
+            if self._handler() is self:
+                c_signals.die_of(number)
+        elif self._is_waking and (stop := self.stop) is not None:
+            self._is_waking = False
+            interruption.call_safely(partial(self._unwind_program, stop))
+        else:
+            super().__call__(number, frame)
 
+    def is_main_thread(self) -> bool:
+        return runs_signal_handlers()
 
-def enter_block(owner: object) -> None:
-    """Begin a coordinator's block. It counts only in the main thread, and outside simulations."""
-    if current_network.get() is not KERNEL or not runs_signal_handlers():
-        return
-    _state.blocks.append(owner)
-    is_unhandled = signal.getsignal(signal.SIGTERM) == signal.SIG_DFL and _c_handler() is None
-    if is_unhandled and not _state.is_terminating:
-        with suppress(ValueError):  # a subinterpreter has no signals
-            signal.signal(signal.SIGTERM, _on_sigterm)
-            _state.c_handler = _c_handler()
+    def unwind(self, stop: Stop) -> BaseException:
+        if stop.number == signal.SIGTERM and not self._is_exit_prepared:
+            self._is_exit_prepared = True
+            interruption.hide_interruption()
+            c_signals.raise_after_exit(signal.SIGTERM)  # systemd takes the status 143 for a failure
+        return super().unwind(stop)
 
+    def expect_cancellation(self, stop: Stop) -> None:
+        interruption.exit_if_cancelled(self._holders.copy(), partial(self.unwind, stop))
 
-def leave_block(owner: object) -> Future[None] | None:
-    """End a block. If the process is about to end, return a future to wait for, which never completes."""
-    if owner not in _state.blocks:
-        return None
-    _state.blocks.remove(owner)
-    if _state.blocks:
-        return None
-    if not _state.is_terminating:
-        _restore_default()
-        return None
-    _state.blocks_ended.set_result(None)
-    return Future()
+    @property
+    def is_installed(self) -> bool:
+        """Whether this is the handler, in Python and in C."""
+        return self._handler() is self and c_signals.address_of_handler(signal.SIGTERM) == self._address
 
+    def _handler(self) -> object:
+        return signal.getsignal(signal.SIGTERM)
 
-def is_default(handler: object) -> bool:
-    """Return whether a handler of SIGTERM is the default action, or stands in for it."""
-    return handler is _on_sigterm or handler == signal.SIG_DFL
+    def _install(self) -> None:
+        if self._handler() == signal.SIG_DFL and c_signals.address_of_handler(signal.SIGTERM) is None:
+            with suppress(ValueError):  # a subinterpreter has no signals
+                signal.signal(signal.SIGTERM, self)
+                self._address = c_signals.address_of_handler(signal.SIGTERM)
 
+    def _uninstall(self) -> None:
+        if not sys.is_finalizing() and self.is_installed:
+            with suppress(ValueError):  # in another thread; without a holder, the handler acts as the default
+                signal.signal(signal.SIGTERM, signal.SIG_DFL)
 
-def _is_installed() -> bool:
-    return signal.getsignal(signal.SIGTERM) is _on_sigterm and _c_handler() == _state.c_handler
+    def _run(self, steps: Iterator[Wait]) -> None:
+        def take_steps() -> None:
+            try:
+                for future, seconds in steps:
+                    with suppress(TimeoutError):
+                        future.result(seconds)
+            except (
+                BaseException
+            ):  # a broken log filter, for example, must not make the process ignore SIGTERM
+                self._kill()
 
+        current_exit.get().last_steps.append(self._ignore_repetitions)
+        try:
+            # Unlike `threading`, this needs no green hub, and no lock that the interrupted code may hold.
+            NativeThread(take_steps, "gossipgroups-stop").start()
+        except RuntimeError:  # the process has reached its thread limit
+            c_signals.die_of(signal.SIGTERM)
 
-def _restore_default() -> None:
-    if _is_installed():
-        with suppress(ValueError):  # in another thread; without a block, the handler acts as the default
-            signal.signal(signal.SIGTERM, signal.SIG_DFL)
+    def _ignore_repetitions(self) -> None:
+        if self.stop is not None and self.is_installed:
+            c_signals.ignore_during_finalisation(signal.SIGTERM)
 
+    def _interrupt(self, stop: Stop) -> None:
+        for holder in self._holders.copy():
+            if holder.call_soon is not None:
+                holder.call_soon(partial(self._unwind_program, stop))
+                return
+        if not current_exit.get().has_main_thread_ended:
+            self._is_waking = True
+            if hasattr(signal, "pthread_kill"):  # unlike `raise_signal`, it ends a blocking call
+                signal.pthread_kill(main_thread_id(), signal.SIGTERM)
+            else:
+                signal.raise_signal(signal.SIGTERM)
 
-def _c_handler() -> int | None:
-    """Return the address of the process's real handler of SIGTERM, or `None` for the default action.
+    def _unwind_program(self, stop: Stop) -> None:
+        if interruption.is_in_process_pool():
+            finish()
+            self._kill()
+        elif not (stop.unwinding.done() or current_exit.get().has_main_thread_ended):
+            interruption.interrupt(self._holders.copy(), partial(self.unwind, stop))
 
-    `signal.getsignal` misses the handlers that C code installs, such as uWSGI and `gevent.signal_handler`.
-    """
-    return _load_getsig()(signal.SIGTERM)
-
-
-@cache
-def _load_getsig() -> Callable[[int], int | None]:
-    try:
-        import ctypes  # noqa: PLC0415 - some builds of Python lack it
-
-        return ctypes.PYFUNCTYPE(ctypes.c_void_p, ctypes.c_int)(("PyOS_getsig", ctypes.pythonapi))
-    except ImportError, AttributeError:
-        return lambda number: None
-
-
-def _on_sigterm(_number: int, _frame: FrameType | None) -> None:
-    if signal.getsignal(signal.SIGTERM) is not _on_sigterm:
-        # A later handler calls its predecessor. It may have begun the program's own stop, which must go on.
-        with suppress(RuntimeError):
-            NativeThread(_warn_if_ignored, "gossipgroups-sigterm").start()
-        return
-    if os.getpid() != INIT_PID:
-        # A second signal then works even while the main thread runs no Python code.
-        signal.signal(signal.SIGTERM, signal.SIG_DFL)
-    is_forked = os.getpid() != _state.pid  # by C code, which skips the fork hooks
-    if _state.is_terminating or is_forked or not _state.blocks:
-        _kill()
-    _state.is_terminating = True
-    try:
-        # Unlike `threading`, this takes no lock that the interrupted code may hold, and needs no green hub.
-        NativeThread(_terminate, "gossipgroups-sigterm").start()
-    except RuntimeError:  # the process has reached its thread limit
-        _kill()
-
-
-def _warn_if_ignored() -> None:
-    with suppress(TimeoutError):
-        Future[None]().result(CHAINED_TIMEOUT)
-    logger.warning(
-        "the process still runs %(seconds)g s after SIGTERM, which a later signal handler has passed on to "
-        "that of a coordinator's block; install that handler before the block, or make it end the process",
-        seconds=CHAINED_TIMEOUT,
-    )
-
-
-def _terminate() -> None:
-    try:
-        stop_before_kill()
-        with suppress(TimeoutError):
-            _state.blocks_ended.result(BLOCK_TIMEOUT)
+    def _kill(self) -> None:
         flushed: Future[None] = Future()
-        NativeThread(lambda: _flush_output(flushed), "gossipgroups-flush").start()
-        flushed.result(FLUSH_TIMEOUT)
-    finally:
-        _kill()
+        try:
+            NativeThread(partial(_flush_output, flushed), "gossipgroups-flush").start()
+            flushed.result(FLUSH_TIMEOUT)
+        finally:
+            c_signals.die_of(signal.SIGTERM)
 
 
 def _flush_output(flushed: Future[None]) -> None:
@@ -156,11 +136,26 @@ def _flush_output(flushed: Future[None]) -> None:
     flushed.set_result(None)
 
 
-def _kill() -> NoReturn:
-    """End the process by the signal or, where that has no effect, with the status that a shell reports."""
-    if signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
-        os.kill(os.getpid(), signal.SIGTERM)
-    os._exit(128 + signal.SIGTERM)
+_real = _RealStopper()
+simulated_stopper: ContextVar[Stopper | None] = ContextVar("gossipgroups.stopper", default=None)
+_simulated_stoppers: WeakKeyDictionary[NodeHandle, ref[Stopper]] = WeakKeyDictionary()
+
+
+def current_stopper() -> Stopper:
+    """Return the stopper of the calling process, which may be a simulated one."""
+    return simulated_stopper.get() or _real
+
+
+def note_process(handle: NodeHandle) -> None:
+    """Remember which process runs a coordinator. A test may call for its jobs from outside that process."""
+    if (stopper := simulated_stopper.get()) is not None:
+        _simulated_stoppers[handle] = ref(stopper)
+
+
+def stopper_of(handle: NodeHandle) -> Stopper:
+    """Return the stopper of the process that runs a coordinator."""
+    reference = _simulated_stoppers.get(handle)
+    return (reference and reference()) or _real
 
 
 # Forks. A child gets the default action back. Python discards the signals that a child receives before its
@@ -170,7 +165,7 @@ _forking = NativeLocal()
 
 
 def _before_fork() -> None:
-    if _state.blocks and _is_installed():
+    if _real._holders and _real.is_installed:
         _forking.mask = signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
 
 
@@ -180,13 +175,15 @@ def _restore_mask() -> None:
 
 
 def _after_fork_in_child() -> None:
-    global _state  # noqa: PLW0603
-    if _state.is_terminating:  # as when a pool replaces its signalled workers, which would become orphans
-        _kill()
-    if _state.blocks:
-        _restore_default()
-    _state = _State()
+    global _real
+    parent, _real = _real, _RealStopper()
+    if parent._address is not None:
+        parent._uninstall()
     _restore_mask()
+    if (stop := parent.stop) is not None and stop.is_final and not stop.released.done():
+        c_signals.die_of(
+            signal.SIGTERM
+        )  # as when a pool replaces its signalled workers, which would be orphans
 
 
 if hasattr(os, "register_at_fork"):

@@ -292,6 +292,11 @@ def runs_signal_handlers() -> bool:
     return native("_thread").get_ident() == _main_thread and not is_ours
 
 
+def main_thread_id() -> int:
+    """Return the id of the native thread that runs signal handlers."""
+    return _main_thread or 0
+
+
 def relayed(function: Callable[..., object]) -> Callable[..., object]:
     """Wrap a function that uses the caller's `threading` objects, so that native threads can call it."""
     hub = threading_hub()

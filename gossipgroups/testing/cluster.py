@@ -6,6 +6,7 @@ import inspect
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from math import inf
 from typing import Literal, Protocol
 
@@ -23,6 +24,7 @@ from gossipgroups.testing.network import SimulatedNetwork
 from gossipgroups.testing.recorder import ProcessRecorder, Recorder
 from gossipgroups.testing.recovery import FORGET_INTERVAL, forget_exited_nodes
 from gossipgroups.testing.stacks import describe_waits
+from gossipgroups.testing.stopper import overrun_hook
 from gossipgroups.testing.timeline import timeline
 
 __tracebackhide__ = True  # pytest shows the program's and the check's frames
@@ -355,6 +357,7 @@ class Cluster:
             process.change(self._paused[host])
         current_tracer.set(process)
         warning_hook.set(process.warned)
+        overrun_hook.set(partial(self._fail_on_overrun, host))
         member_id_hook.set(process.unused_member_id)
         return process
 
@@ -369,12 +372,21 @@ class Cluster:
                 await ended.wait()
             was_paused = host in self._paused or self._resumed_at.get(host, since) > since
             if not ended.is_set() and not was_paused:
-                message = f"the program on {host} did not exit within {STOP_TIMEOUT:g} s of being cancelled"
-                error = AssertionError(message)
-                error.__notes__ = describe_waits(self._tasks[host])
-                self._fail_on(host, error)
+                self._fail_on_wait(host, f"did not exit within {STOP_TIMEOUT:g} s of being cancelled")
                 self.crash(host)
                 return
+
+    def _fail_on_overrun(self, host: str, seconds: float) -> None:
+        self._fail_on_wait(
+            host,
+            f"did not exit within {seconds:g} s of being interrupted, so SIGTERM would cut its cleanup "
+            "short; shorten that, or raise drain_timeout",
+        )
+
+    def _fail_on_wait(self, host: str, what: str) -> None:
+        error = AssertionError(f"the program on {host} {what}")
+        error.__notes__ = describe_waits(self._tasks[host])
+        self._fail_on(host, error)
 
     async def _wait_until_ready(self, ready: Check, seconds: float) -> None:
         deadline = trio.current_time() + seconds

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import signal
 import threading
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
@@ -12,9 +13,12 @@ from typing import Any
 
 import trio
 
+from gossipgroups.api.exit import Exit, current_exit
+from gossipgroups.api.termination import simulated_stopper
 from gossipgroups.process.logs import error_hook, warning_hook
 from gossipgroups.settings.environment import simulated_member_id
 from gossipgroups.testing.scheduler import ForcedCancellation, Suspension
+from gossipgroups.testing.stopper import SimulatedStopper
 from gossipgroups.testing.threads.program import ThreadedProgram, is_clean_exit
 from gossipgroups.testing.threads.python_internals import current_frame
 from gossipgroups.testing.threads.turns import clock_offset, here
@@ -50,12 +54,15 @@ class Process:
             signal.SIGINT: signal.default_int_handler,
             signal.SIGTERM: int(signal.SIG_DFL),
         }
-        """What an async program has passed to `signal.signal`."""
+        """What the program has passed to `signal.signal`."""
+        if isinstance(loop, ThreadedProgram):
+            self.signal_handlers = loop.signal_handlers
+        self._stopper = SimulatedStopper(self)
         self._main = trio.CancelScope()
         """A shield while a stop goes to one of those handlers, instead of cancelling the program."""
         self._handler_error: BaseException | None = None
         self._member_id, self._offsets = member_id, offsets
-        self._has_exited = self._was_stopped = False
+        self._has_exited = self._was_stopped = self._was_interrupted = False
         self._nursery: trio.Nursery
         self._context = copy_context()
         self._outer_hook = error_hook.get()
@@ -75,6 +82,8 @@ class Process:
             variables: dict[ContextVar[Any], object] = {
                 current_process: self,
                 current_network: self.network,
+                current_exit: Exit(),
+                simulated_stopper: self._stopper,
                 in_asyncio: isinstance(self.loop, VirtualLoop),
                 simulated_member_id: self._member_id,
                 error_hook: self._report_error,
@@ -98,6 +107,8 @@ class Process:
             self._kill.end()
         if error is not None and (not self.has_crashed or isinstance(error, KeyboardInterrupt)):
             raise error
+        if self._was_interrupted:  # the caller's cancellation has been shielded until now
+            await trio.lowlevel.checkpoint_if_cancelled()
         return None if self.has_crashed else result
 
     @property
@@ -147,12 +158,38 @@ class Process:
         if (record := self._context.get(warning_hook)) is not None:
             record(text)
 
+    def is_main_thread(self) -> bool:
+        """Return whether the caller is the program's main thread."""
+        if isinstance(self.loop, ThreadedProgram):
+            return here.thread is self.loop.main
+        return trio.lowlevel.in_trio_run()
+
+    def handler_of(self, number: int) -> Any:
+        """Act as `signal.getsignal`."""
+        return self.signal_handlers.get(number, signal.SIG_DFL)
+
     def set_signal_handler(self, number: int, handler: Any) -> Any:
         """Act as `signal.signal`."""
-        previous, self.signal_handlers[number] = self.signal_handlers[number], handler
-        if not self._was_stopped:
+        previous, self.signal_handlers[number] = self.handler_of(number), handler
+        if not (self._was_stopped or isinstance(self.loop, ThreadedProgram)):
             self._main.shield = any(map(is_custom_handler, self.signal_handlers.values()))
         return previous
+
+    def interrupt(self, unwind: Callable[[], BaseException]) -> None:
+        """Cancel an async program, or raise the result of `unwind` in a main thread."""
+        self._was_interrupted = True
+        if isinstance(self.loop, ThreadedProgram):
+            self.loop.interrupt(unwind)
+        elif isinstance(self.loop, VirtualLoop):
+            self.loop.cancel_main_task()
+            unwind()
+        else:
+            self._main.cancel()
+            unwind()
+
+    def kill(self) -> None:
+        """End the process as the default action of a signal does."""
+        self.network._kill([self], silent=False)
 
     def raise_signal(self, number: int) -> bool:
         """Act as `signal.raise_signal`, where the default is death. Return false for the test's Ctrl-C."""
@@ -160,13 +197,14 @@ class Process:
             return True
         if number == signal.SIGINT and not self._was_stopped:
             return False
-        self.network._kill([self], silent=False)
+        self.kill()
         raise Killed
 
     def _call_handlers(self, number: int) -> bool:
         # A real loop also learns of a signal whose handler was replaced, through its wake-up descriptor.
         is_handled = isinstance(self.loop, VirtualLoop) and self.loop.on_signal(number)
-        if is_custom_handler(handler := self.signal_handlers[number]):
+        handler = self.signal_handlers[number]
+        if is_custom_handler(handler) and not (is_handled and handler is self._stopper):
             handler(number, current_frame())
         return is_handled or is_custom_handler(handler)
 
@@ -180,9 +218,14 @@ class Process:
 
     def _without_clean_exit(self, error: BaseException) -> BaseException | None:
         if isinstance(error, BaseExceptionGroup):  # the program called `sys.exit` inside a nursery
-            exits, rest = error.split(lambda inner: is_clean_exit(inner, was_stopped=self._was_stopped))
+            exits, rest = error.split(self._is_clean_exit)
             return error if exits is None else rest
-        return None if is_clean_exit(error, was_stopped=self._was_stopped) else error
+        return None if self._is_clean_exit(error) else error
+
+    def _is_clean_exit(self, error: BaseException) -> bool:
+        if self._stopper.has_begun and isinstance(error, asyncio.CancelledError):
+            return True
+        return is_clean_exit(error, was_stopped=self._was_stopped or self._stopper.has_begun)
 
     def _exit(self) -> None:
         self._has_exited = True

@@ -100,8 +100,7 @@ class Crash(Step):
 class Stop(Step):
     """Stop the program on `host` gracefully: its cleanup runs, and its coordinators leave.
 
-    The program's SIGTERM handler runs, if the simulation knows of one. Otherwise an async program is
-    cancelled, and a threaded one is interrupted as by Ctrl-C. See
+    The program gets SIGTERM, and stops by the same steps as a real process. See
     docs/simulated-network.md#how-a-program-is-stopped.
     """
 

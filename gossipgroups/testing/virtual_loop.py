@@ -104,6 +104,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
         self._sleep = trio.CancelScope()
         self._error_hook = error_hook.get()  # the garbage collector reports errors from any context
         self._is_killed = False
+        self._main_task: asyncio.Task[Any] | None = None
         self._signal_handlers: dict[int, asyncio.Handle] = {}
         self._tasks: dict[asyncio.Task[Any], Context] = {}
         """Unfinished tasks in creation order. `asyncio.all_tasks` does not keep it."""
@@ -122,6 +123,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
         trio's cancellation calls the program's SIGTERM handler or, without one, acts like Ctrl-C.
         """
         task: asyncio.Task[T] = self.create_task(main)
+        self._main_task = task
         try:
             try:
                 await self._drive([task])
@@ -153,6 +155,11 @@ class VirtualLoop(asyncio.BaseEventLoop):
         """Call a function in a real thread, for which the simulation waits."""
         with nullcontext(executor) if executor else _one_thread() as pool:
             return asyncio.wrap_future(pool.submit(func, *args), loop=self)
+
+    def cancel_main_task(self) -> None:
+        """Interrupt the program."""
+        if self._main_task is not None:
+            self._main_task.cancel()
 
     def on_signal(self, number: int) -> bool:
         """Schedule the loop's handler of a signal, and return whether it has one."""

@@ -193,8 +193,8 @@ _BUGS = [
         jobs.drains,
         "a member that drains stays a candidate",
         _LOCAL_JOB,
-        "is_candidate=is_eligible and self._drain is None",
-        "is_candidate=is_eligible",
+        "is_candidate = is_eligible and self._drain is None",
+        "is_candidate = is_eligible",
         _under("drain"),
     ),
     Bug(

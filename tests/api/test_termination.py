@@ -1,10 +1,15 @@
-"""SIGTERM during a coordinator's block, in real processes."""
+"""SIGTERM while the main thread has a coordinator, in real processes.
+
+GOSSIPGROUPS_STOPS sets the number of stops with random signals.
+"""
 
 import asyncio
 import os
+import random
 import signal
 import subprocess
 import sys
+import time
 from concurrent.futures import ThreadPoolExecutor
 from queue import SimpleQueue
 from textwrap import dedent
@@ -13,6 +18,7 @@ import pytest
 import trio
 
 import gossipgroups as gg
+from gossipgroups.api import termination
 from gossipgroups.testing import SimulatedNetwork
 from tests.support.process import Process
 from tests.support.waiting import LIMIT, address_of
@@ -21,7 +27,7 @@ pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="needs the signa
 
 KILLED = -signal.SIGTERM
 PRELUDE = """
-import os, signal, sys, threading, time
+import atexit, os, signal, sys, threading, time
 import gossipgroups as gg
 
 def say(text):
@@ -35,12 +41,6 @@ def job(stop):
     stop.wait()
     time.sleep(0.1)
     print("cleaned up")  # it stays in the buffer
-
-def hung_job(stop):
-    say("running")
-    stop.wait()
-    say("cleaning up")
-    threading.Event().wait()
 
 def run(coordinator, function=job):
     coordinator.join_group("g").get()
@@ -93,6 +93,41 @@ PROGRAMS = {
     "uvloop": ASYNCIO.format(loop="uvloop"),
     "trio": TRIO.format(isolation="thread"),
     "trio task": TRIO.format(isolation="task"),
+    "start": """
+(coordinator := new()).start()
+atexit.register(print, "block ended")
+run(coordinator)
+say("went on")
+""",
+    "asyncio in a child task": ASYNCIO.format(loop="asyncio").replace(
+        "asyncio.run(main())",
+        "async def outer():\n    await asyncio.gather(main(), asyncio.sleep(1000))\nasyncio.run(outer())",
+    ),
+    "asyncio without a runner": ASYNCIO.format(loop="asyncio").replace(
+        "asyncio.run(main())",
+        "loop = asyncio.new_event_loop()\ntask = loop.create_task(main())\nloop.run_forever()",
+    ),
+    "trio in a child task": TRIO.format(isolation="thread").replace(
+        "trio.run(main)",
+        "async def outer():\n    async with trio.open_nursery() as nursery:\n"
+        "        nursery.start_soon(main)\ntrio.run(outer)",
+    ),
+    **{
+        f"{loop} in a plain block": f"""
+import {loop}
+async def main():
+    try:
+        await {loop}.sleep(1000)
+    finally:
+        print("block ended")
+with new() as coordinator:
+    coordinator.join_group("g").get()
+    gg.start_in_one(coordinator, "g", job)
+    {loop}.run(main{call})
+say("went on")
+"""
+        for loop, call in (("asyncio", "()"), ("trio", ""))
+    },
 }
 
 
@@ -127,7 +162,8 @@ def start(seed):
 
 
 @pytest.fixture
-def _default_action():
+def _default_action(monkeypatch):
+    monkeypatch.setattr(termination, "_real", termination._RealStopper())  # other tests leave coordinators
     previous = signal.signal(signal.SIGTERM, signal.SIG_DFL)
     yield
     signal.signal(signal.SIGTERM, previous)
@@ -183,37 +219,150 @@ def test_blocked_event_loop_delays_the_end_only_by_the_drain_timeout(start, leav
 
 
 HANGING = """
-with new(options="&drain_timeout=1000") as coordinator:
-    run(coordinator, hung_job)
+with new(options="&drain_timeout=0.2") as coordinator:
+    threading.Thread(target=time.sleep, args=[1000]).start()
+    run(coordinator)
 """
 
 
 @pytest.mark.long
-def test_second_signal_ends_a_cleanup_that_hangs(start):
-    process = start(HANGING)
-    process.popen.terminate()
-    process.line("cleaning up")
-    assert process.stop() == (KILLED, "", "")
+def test_program_that_does_not_exit_is_ended_with_a_warning(start, leaves):
+    status, output, errors = start(HANGING).stop()
+    assert (status, output) == (KILLED, "cleaned up")
+    assert "has not exited 1 s after SIGTERM" in errors
+    assert leaves.get(timeout=LIMIT) == "left"
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("signals", [1, 2])
-def test_first_process_of_a_container_exits(start, signals):
+def test_file_that_the_program_never_closes_is_flushed(start, tmp_path):
+    program = f"orders = open({str(tmp_path / 'orders')!r}, 'w')\norders.write('pen')\n{THREADS}"
+    assert start(program).stop()[0] == KILLED
+    assert (tmp_path / "orders").read_text() == "pen"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("loop", ["asyncio", "trio"])
+def test_blocking_call_of_a_job_is_awaited_beyond_the_drain_timeout(start, loop):
+    program = f"""
+        import {loop}
+        def write():
+            say("running")
+            time.sleep(3)
+            print("written")
+        async def report():
+            try:
+                await gg.to_thread_and_wait(write)
+                await {loop}.sleep(1000)
+            finally:
+                print("cleaned up")
+        async def main():
+            config = gg.Config.local().but(drain_timeout=0.2)
+            opening = new(options="&drain_timeout=0.2") if {loop == "asyncio"} else gg.open_coordinator(
+                "a", seeds=os.environ["SEED"], config=config
+            )
+            async with opening as coordinator:
+                await coordinator.join_group("g")
+                await gg.run_in_one(coordinator, "g", report)
+        {loop}.run(main{"()" if loop == "asyncio" else ""})
+    """
+    assert start(program).stop()[:2] == (KILLED, "written\ncleaned up")
+
+
+@pytest.mark.long
+def test_task_that_outlives_its_job_does_not_hold_the_stop(start):
+    program = """
+        import asyncio
+        async def flush():
+            while True:
+                await gg.to_thread_and_wait(time.sleep, 0.05)
+        async def job():
+            tasks.append(asyncio.create_task(flush()))
+            await asyncio.sleep(0.1)
+            say("running")
+            await asyncio.sleep(1000)
+        async def main():
+            async with new() as coordinator:
+                await coordinator.join_group("g")
+                await gg.run_in_one(coordinator, "g", job)
+        tasks = []
+        asyncio.run(main())
+    """
+    assert start(program).stop() == (KILLED, "", "")
+
+
+@pytest.mark.long
+def test_terminated_worker_of_a_pool_does_not_end_its_parent(start, leaves):
+    program = """
+        import multiprocessing
+        from concurrent.futures import BrokenExecutor, ProcessPoolExecutor
+        def work():
+            (coordinator := new()).start()
+            coordinator.join_group("g").get()
+            os.kill(os.getpid(), signal.SIGTERM)
+            time.sleep(1000)
+        with ProcessPoolExecutor(1, multiprocessing.get_context("fork")) as pool:
+            say("running")
+            print(isinstance(pool.submit(work).exception(), BrokenExecutor))
+    """
+    assert start(program).end() == (0, "True", "")
+    assert leaves.get(timeout=LIMIT) == "left"
+
+
+SERVER = """
+import asyncio, uvicorn
+from gossipgroups.calling import Server
+async def main():
+    async with new() as coordinator:
+        config = uvicorn.Config(print, port=0, lifespan="off", log_level="critical")
+        try:
+            await asyncio.gather(Server(config, coordinator, "s").serve(), serve(coordinator, asyncio.sleep))
+        finally:
+            await asyncio.sleep(0.1)
+            print("block ended")
+asyncio.run(main())
+"""
+
+
+@pytest.mark.long
+def test_ctrl_c_beside_a_server_takes_the_same_steps(start, leaves):
+    pytest.importorskip("uvicorn")
+    program = "signal.signal(signal.SIGINT, signal.default_int_handler)" + SERVER
+    status, output, errors = start(program).stop(signal.SIGINT)
+    assert (status, output) == (-signal.SIGINT, "cleaned up\nblock ended")
+    assert errors.endswith("KeyboardInterrupt")
+    assert leaves.get(timeout=LIMIT) == "left"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("number", range(int(os.environ.get("GOSSIPGROUPS_STOPS", "6"))))
+def test_repeated_signals_at_random_times_skip_no_cleanup(start, number, tmp_path):
+    pytest.importorskip("uvicorn")
+    programs = [SERVER, *(PROGRAMS[kind] for kind in ("threads", "asyncio", "trio", "start", "trio task"))]
+    slow_exit = 'atexit.register(lambda: (time.sleep(0.1), say("exited")))'
+    slow_exit += f"\nunclosed = open({str(tmp_path / 'orders')!r}, 'w')\nunclosed.write('pen')"
+    process, chance = start(slow_exit + programs[number % len(programs)]), random.Random(number)
+    time.sleep(chance.uniform(0, 0.3))
+    deadline = time.monotonic() + LIMIT
+    while process.popen.poll() is None and time.monotonic() < deadline:
+        process.popen.terminate()
+        time.sleep(chance.choice([0, 0.001, 0.01, 0.1]) * chance.random())
+    assert process.end() == (KILLED, "cleaned up\nblock ended\nexited", "")
+    assert (tmp_path / "orders").read_text() == "pen"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("program", [THREADS, HANGING], ids=["prompt", "hanging"])
+def test_first_process_of_a_container_exits(start, program):
     launcher = "unshare", "--pid", "--fork", "--kill-child"
     if sys.platform != "linux" or subprocess.run([*launcher, "true"], check=False).returncode:
         pytest.skip("needs a PID namespace")
     # The launcher passes no signals on, and the kernel treats those from inside the namespace alike.
-    sender = """
-def send():
-    while os.read(0, 1):
-        os.kill(1, signal.SIGTERM)
-threading.Thread(target=send, daemon=True).start()
-"""
-    process = start(sender + (THREADS if signals == 1 else HANGING), *launcher)
+    sender = (
+        "threading.Thread(target=lambda: (os.read(0, 1), os.kill(1, signal.SIGTERM)), daemon=True).start()"
+    )
+    process = start(sender + program, *launcher)
     process.send_line("")
-    process.line("cleaned up" if signals == 1 else "cleaning up")
-    if signals == 2:
-        process.send_line("")
+    process.line("cleaned up")
     assert process.end()[0] == 128 + signal.SIGTERM
 
 
@@ -265,22 +414,13 @@ def test_child_that_is_forked_during_the_stop_does_not_outlive_it(start):
 
 
 @pytest.mark.long
-def test_later_handler_that_relies_on_its_predecessor_causes_a_warning(start):
+def test_later_handler_that_relies_on_its_predecessor_stops_the_process(start):
     program = """
-        import logging
-        from gossipgroups.api import termination
-        termination.CHAINED_TIMEOUT = 0.1
-        class Exit(logging.Handler):
-            def emit(self, record):
-                say(record.getMessage())
-                os._exit(3)
-        logging.getLogger("gossipgroups").addHandler(Exit(logging.WARNING))
         with new() as coordinator:
             previous = signal.signal(signal.SIGTERM, lambda *arguments: previous(*arguments))
             run(coordinator)
     """
-    status, output, _ = start(program).stop()
-    assert (status, "still runs 0.1 s after SIGTERM" in output) == (3, True)
+    assert start(program).stop() == (KILLED, "cleaned up", "")
 
 
 @pytest.mark.long
@@ -310,14 +450,8 @@ def test_handler_that_is_put_back_after_the_block_acts_as_the_default(start):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    ("server", "expected"),
-    [
-        ("Server(config, coordinator, 'g')", (0, "served\nwent on", "")),
-        ("uvicorn.Server(config)", (KILLED, "served", "")),
-    ],
-)
-def test_program_goes_on_after_a_server_but_ends_after_a_plain_one(start, leaves, server, expected):
+@pytest.mark.parametrize("server", ["Server(config, coordinator, 'g')", "uvicorn.Server(config)"])
+def test_program_goes_on_after_a_server(start, leaves, server):
     pytest.importorskip("uvicorn")
     program = f"""
         import asyncio, uvicorn
@@ -332,7 +466,7 @@ def test_program_goes_on_after_a_server_but_ends_after_a_plain_one(start, leaves
             say("went on")
         asyncio.run(main())
     """
-    assert start(program).stop() == expected
+    assert start(program).stop() == (0, "served\nwent on", "")
     assert leaves.get(timeout=LIMIT) == "left"
 
 
@@ -372,16 +506,21 @@ class TestHandler:
             assert current_handler() is ours
         assert current_handler() == signal.SIG_DFL
 
-    def test_is_not_installed_by_start_or_by_another_thread(self):
+    def test_lasts_from_a_start_to_its_stop(self):
+        (coordinator := unseeded()).start()
+        with pytest.raises(gg.CoordinatorClosed, match="already started"):
+            coordinator.start()
+        handler = current_handler()
+        coordinator.stop()
+        assert (callable(handler), current_handler()) == (True, signal.SIG_DFL)
+
+    def test_is_not_installed_by_another_thread(self):
         def enter():
             with unseeded():
                 return current_handler()
 
-        (coordinator := unseeded()).start()
         with ThreadPoolExecutor() as pool:
-            handler = pool.submit(enter).result()
-        coordinator.stop()
-        assert handler == signal.SIG_DFL
+            assert pool.submit(enter).result() == signal.SIG_DFL
 
     async def test_is_not_installed_by_a_simulation(self, autojump_clock):
         with SimulatedNetwork(seed=1):

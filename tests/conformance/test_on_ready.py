@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 import gossipgroups as gg
+from gossipgroups.api.base import latest_handle_of
 from tests.conformance.hosts import CONFIG, Asyncio, Threads, on
 from tests.conformance.virtual import simulated
 from tests.support.waiting import LIMIT, free_port
@@ -87,6 +88,43 @@ async def test_error_in_on_ready_is_logged_and_stops_the_coordinator(host):
             with pytest.raises(gg.CoordinatorClosed) as raised:
                 await w.wait_stopped()
             assert raised.value.__cause__ is error
+
+
+@on(Asyncio, Threads)
+@pytest.mark.parametrize("cause", ["on_ready", "crash"])
+async def test_failed_coordinator_starts_again_and_repeats_on_ready(host, cause, monkeypatch):
+    async def work(coordinator):
+        await host.result(coordinator.join_group("g", create=True))
+        nodes.append(coordinator.node.node_id)
+        if len(nodes) < 3 and cause == "crash":
+            latest_handle_of(coordinator).fail(KeyError("bug"))
+        elif len(nodes) < 3:
+            raise ConnectionError
+
+    monkeypatch.setattr("gossipgroups.api.on_ready.FIRST_RESTART", 0.01)
+    nodes = []
+    async with worker(host, work, ()) as w:
+        await host.until(lambda: len(set(nodes)) == 3)
+        assert await w.get_members("g") == {"w"}
+        if cause == "on_ready":
+            await host.failures(2)
+    assert w.phase == "stopped"
+
+
+@pytest.mark.parametrize("action", ["stop", "wait_stopped"])
+@simulated("asyncio")
+async def test_coordinator_stays_stopped_once_the_program_takes_charge(host, action):
+    calls = []
+    async with gg.get_coordinator("gossip://", "a", on_ready=calls.append) as coordinator:
+        await host.sleep(1)
+        latest_handle_of(coordinator).fail(KeyError("bug"))
+        await host.sleep(0.5)
+        if action == "wait_stopped":
+            with pytest.raises(gg.CoordinatorClosed):
+                await coordinator.wait_stopped()
+            await host.sleep(60)
+    await host.sleep(60)
+    assert (len(calls), coordinator.phase) == (1, "stopped")
 
 
 @on(Asyncio, Threads)

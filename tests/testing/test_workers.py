@@ -67,7 +67,7 @@ def ticking_after(*steps):
         ([Busy(A1), Crash(A1), Start(A1)], set(), set()),
         ([Crash(A1), Pause("alpha"), Start(A1)], {A1, A2}, set()),
     ],
-    ids=str,
+    ids=lambda value: repr(sorted(value) if isinstance(value, set) else value),
 )
 def test_step_hits_a_worker_or_its_machine(steps, halted, down):
     assert ticking_after(*steps) == (set(WORKERS) - halted, set(WORKERS) - down)

@@ -256,7 +256,7 @@ class Clients[C]:
                 return connection
             if not self._connector.takes_tls:
                 self._connector.refuse_if_all_sealed(find_suitable(members, need.where))
-            if current_time() >= deadline:
+            if current_time() >= (deadline := self._router.limit_wait(deadline, current_time())):
                 self._outcomes.count_no_member()
                 awaited = find_suitable(members, need.where) if member is None else [member]
                 raise LookupError(
@@ -273,6 +273,7 @@ class Clients[C]:
             if not self._connector.takes_tls and member is not None:
                 self._connector.refuse_if_all_sealed([member])
             news = named.investigate(self._connector.changed)
+            deadline = self._router.limit_wait(deadline, current_time())
             if named.is_gone or current_time() >= deadline:
                 awaited = [] if member is None else [member]
                 raise LookupError(self._connector.explain_shortage(awaited) or named.explain_absence())

@@ -309,6 +309,7 @@ class Exchange:
 
     def _wait_for_member(self, changed: Future[None], now: float) -> Future[Any]:
         """Return what a request without a member waits for, or raise if it should not wait."""
+        self._deadline = self._router.limit_wait(self._deadline, now)
         destination, has_time = self._destination, now < self._deadline
         if self._last_error is not None and not (has_time and destination.awaits_tried_member()):
             raise self._last_error

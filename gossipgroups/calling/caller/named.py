@@ -33,6 +33,9 @@ class NamedMember:
 
         Only the gossip loop knows of departed members, and this caller may never have seen the member.
         """
+        if self._roster.has_withdrawn(self.name):
+            self.is_gone = True
+            return changed
         if self._lookup is not None:
             if not self._lookup.done():
                 return self._lookup

@@ -18,6 +18,7 @@ from gossipgroups.api.arguments import Name, check_group
 from gossipgroups.api.base import CoordinatorBase, latest_handle_of
 from gossipgroups.calling.arguments import check_coordinator
 from gossipgroups.calling.rules.choice import (
+    DRAINING,
     Member,
     Need,
     Where,
@@ -121,6 +122,12 @@ class Roster:
         """Ask the gossip loop whether a member is known to have left or failed."""
         return self.handle.send(HasGone(self.group, name)).result
 
+    def has_withdrawn(self, name: str) -> bool:
+        """Return whether a member's server has stopped, and it stays in the group only for its jobs."""
+        record = self._snapshot.views.get(self.group, {}).get(name)
+        capabilities = None if record is None else capabilities_of(record)
+        return isinstance(capabilities, dict) and DRAINING in capabilities and port_of(capabilities) is None
+
     def explain_absence_of(self, name: str, where: Where | None) -> str:
         """Say why a call cannot go to the member that it names."""
         with self._lock:
@@ -146,7 +153,8 @@ class Roster:
                 "not joined the cluster yet; check its seeds with `gossipgroups check`"
             )
         with self._lock:
-            size, members = len(self._snapshot.views.get(self.group, ())), self._members
+            names, members = self._snapshot.views.get(self.group, ()), self._members
+            size = sum(name in self._by_name or not self.has_withdrawn(name) for name in names)
         return explain_absence(self.group, size, members, where)
 
     def describe(self, member: Member) -> str:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from itertools import count
+from math import inf
 
 from gossipgroups.api.arguments import Name
 from gossipgroups.api.base import CoordinatorBase
@@ -41,6 +42,8 @@ class Router:
         self._calls: dict[Call, None] = {}
         """Changed without a lock, because the garbage collector may end a call at any line."""
         self._call_numbers = count(1)
+        self._give_up_at = inf
+        """In a stopping process, when calls cease to wait for a member. Their retries share that wait."""
         self._watched = Snapshot()
         self._subscription: Future[None] = Future()
         """The change that runs `_watch_nodes`. It keeps this router alive, and may not come for days."""
@@ -54,11 +57,20 @@ class Router:
         """Return the best of some of the `members`, if any is suitable. This runs the call's `where`."""
         return choose(members, need, len(self._calls), now, self.roster.random)
 
+    def limit_wait(self, deadline: float, now: float) -> float:
+        """Return until when a call may wait for a member. If this process stops, its whole fleet may too."""
+        if (handle := self.roster.handle).takes_work:
+            self._give_up_at = inf
+        else:
+            self._give_up_at = min(self._give_up_at, now + handle.settings.config.drain_timeout / 2)
+        return min(deadline, self._give_up_at)
+
     def begin(self, member: Member, need: Need, now: float, *, is_patient: bool) -> Call:
         """Open a call, which counts as the member's load until `end`."""
         call = Call(now, need.key, member=member, where=need.where, is_patient=is_patient)
         member.open_call(call, next(self._call_numbers), now)
         self._calls[call] = None
+        self._give_up_at = inf
         self._subscribe()
         self._end_lost([call])  # it may have died since the choice
         return call

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
+from copy import copy
 from typing import Any
 
 from gossipgroups.api.arguments import Name, check_group
@@ -12,8 +13,8 @@ from gossipgroups.api.blocking import BlockingCoordinator
 from gossipgroups.api.coordinator import Coordinator
 from gossipgroups.calling.arguments import check_coordinator
 from gossipgroups.calling.loops import TimeLimit, shielded, sleep
-from gossipgroups.calling.rules.choice import PORT, SEALED_PORT
-from gossipgroups.errors import GossipError, InvalidValue, shortened
+from gossipgroups.calling.rules.choice import DRAINING, PORT, SEALED_PORT
+from gossipgroups.errors import GossipError, InvalidValue, LimitExceeded, shortened
 from gossipgroups.protocol.groups.rules import Leave, Update
 from gossipgroups.protocol.ids import check_name
 from gossipgroups.protocol.registers import encode_capabilities
@@ -44,7 +45,8 @@ async def advertised(
     """Make any server a member during an `async with` block, in asyncio or trio.
 
     Enter the block once the server listens, and stop the server after it. The exit waits until the leave has
-    converged, and one second more, even if the block was cancelled. `Clients` has an example.
+    converged, and one second more, even if the block was cancelled. `Clients` has an example. Once SIGTERM
+    begins to stop the process, callers send the member only the calls that name it.
 
     Args:
         coordinator: The coordinator of this process. If it is still starting, the entry waits for it.
@@ -58,18 +60,37 @@ async def advertised(
         MemberAlreadyJoined: A running process holds the id.
     """
     check_coordinator(coordinator)
-    port = select_port(capabilities)
+    latest = copy(capabilities)
 
     def update(new: object) -> Operation:
-        nonlocal port
-        if port and not select_port(new):
+        nonlocal latest
+        if (port := select_port(latest)) and not select_port(new):
             new = require_dict(new, group) | port
-        operation = send_update(coordinator, group, new, member_id)
-        port = select_port(new)
+        takes_calls = latest_handle_of(coordinator).takes_work or not select_port(new)
+        operation = send_update(coordinator, group, new if takes_calls else as_draining(new), member_id)
+        latest = copy(new)
         return operation
 
+    def announce_intake() -> None:
+        with suppress(GossipError):  # the program has changed a part of its capabilities in place
+            update(latest)
+
     async with advertised_with(update, coordinator, group, capabilities, member_id):
-        yield
+        listeners = latest_handle_of(coordinator).intake_listeners
+        listeners[announce_intake] = None
+        try:
+            yield
+        finally:
+            del listeners[announce_intake]
+
+
+def as_draining(capabilities: Any) -> Any:
+    """Return a dict of capabilities with the announcement of a stop, if there is room for it."""
+    try:
+        encode_capabilities(announced := capabilities | {DRAINING: True})
+    except LimitExceeded:
+        return capabilities
+    return announced
 
 
 @asynccontextmanager
@@ -79,6 +100,7 @@ async def advertised_with(
     group: Name,
     capabilities: Any,
     member_id: Name | None,
+    may_be_called: Callable[[], bool] = lambda: True,
 ) -> AsyncIterator[None]:
     """Do what `advertised` does, and pass the member's calls of `update_capabilities` to `update`."""
     while coordinator.phase == "starting":  # with `on_ready`, until a seed answers
@@ -95,8 +117,9 @@ async def advertised_with(
     finally:
         if has_joined:
             _leave_if_rejoined(coordinator, group, member_id)
-        with shielded():
-            await wait_for_callers(coordinator, group)
+        if may_be_called():
+            with shielded():
+                await wait_for_callers(coordinator, group)
 
 
 def select_port(capabilities: object) -> dict[str, Any]:

@@ -11,7 +11,7 @@ from contextlib import asynccontextmanager
 import uvicorn
 
 from gossipgroups.api.arguments import Name
-from gossipgroups.api.termination import is_default
+from gossipgroups.api.stop_steps import is_default
 from gossipgroups.calling.log import logger
 from gossipgroups.calling.server.advertising import START_CHECK_INTERVAL
 from gossipgroups.errors import InvalidValue

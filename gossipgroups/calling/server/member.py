@@ -10,7 +10,7 @@ from typing import Any
 from gossipgroups.api.arguments import Name
 from gossipgroups.api.base import latest_handle_of, snapshot_of
 from gossipgroups.api.blocking import BlockingCoordinator, Request
-from gossipgroups.calling.loops import wait_until_done
+from gossipgroups.calling.loops import current_time, wait_until_done
 from gossipgroups.calling.rules.choice import DRAINING, PORT, SEALED_PORT, parse_port, port_of
 from gossipgroups.calling.server.address import (
     bound_address,
@@ -22,6 +22,7 @@ from gossipgroups.calling.server.address import (
 from gossipgroups.calling.server.advertising import (
     START_CHECK_INTERVAL,
     advertised_with,
+    as_draining,
     key_of,
     require_dict,
     select_port,
@@ -55,7 +56,7 @@ class ServerMember:
         self._given_port = check_port(self.capabilities)
         self.is_sealed = True
         """Whether the port is published as sealed. Until the start, the longer name gets room."""
-        self._may_drain = self._is_draining = False
+        self._may_drain = self._is_draining = self._is_withdrawn = False
         self._lock = RLock()
         """Held from reading the capabilities until they are queued, so that the latest are sent last."""
 
@@ -87,15 +88,33 @@ class ServerMember:
 
         `on_restart` is called when the coordinator runs again after a stop.
         """
+        while True:
+            handle = latest_handle_of(self._coordinator)
+            try:
+                await self._join_and_stay(listeners, has_random_port, on_restart)
+            except CoordinatorClosed:  # it has failed during the first join
+                if self._coordinator._recovery is None:
+                    raise
+            await self._wait_for_restart(handle)
+            on_restart()
+
+    async def _join_and_stay(
+        self, listeners: list[Any], has_random_port: bool, on_restart: Callable[[], None]
+    ) -> None:
         with self._lock:
-            self._is_draining = False
+            self._is_draining = self._is_withdrawn = False
             port = self._given_port or bound_address(listeners[0]).port
             # The attribute has the published name, because a program may pass it to `join_group`.
             self.capabilities.pop(PORT if self.is_sealed else SEALED_PORT, None)
             self.capabilities[self._port_name] = port
             joined_with = dict(self.capabilities)
         async with advertised_with(
-            self._replace, self._coordinator, self._group, joined_with, self._member_id
+            self._replace,
+            self._coordinator,
+            self._group,
+            joined_with,
+            self._member_id,
+            lambda: not self._is_withdrawn,
         ):
             self.has_joined = True
             try:
@@ -123,10 +142,30 @@ class ServerMember:
         _ = self._publish()
         await wait_for_callers(self._coordinator, self._group)
 
+    @property
+    def runs_jobs(self) -> bool:
+        """Whether a leave would cancel jobs of this process."""
+        group, member = key_of(self._coordinator, self._group, self._member_id)
+        groups = latest_handle_of(self._coordinator).job_groups.copy().values()
+        return self.has_joined and member == self._coordinator.member_id and group in groups
+
+    async def withdraw(self) -> None:
+        """Stay a member without a port, which to callers is the same as a leave."""
+        self._is_withdrawn = True
+        _ = self._publish()
+        await wait_for_callers(self._coordinator, self._group)
+
     async def _wait_for_restart(self, handle: NodeHandle) -> NodeHandle:
-        """Return the handle of the coordinator's next run, once that has joined the cluster."""
+        """Return the handle of the coordinator's next run, once that has joined the cluster.
+
+        Raises the error of a crash that nothing mends, or the server would look healthy, and get no calls.
+        """
         await wait_until_done(handle.stopped)
-        while self._coordinator.phase != "running":  # noqa: ASYNC110  # a stopped coordinator has no event
+        give_up_at = current_time() + handle.settings.config.drain_timeout
+        while self._coordinator.phase != "running":  # a stopped coordinator has no event
+            is_abandoned = latest_handle_of(self._coordinator) is handle and not self._coordinator._recovery
+            if is_abandoned and current_time() >= give_up_at:
+                handle.outcome.result()
             await asyncio.sleep(START_CHECK_INTERVAL)
         return latest_handle_of(self._coordinator)
 
@@ -205,4 +244,7 @@ class ServerMember:
         }
         if is_draining:
             published[DRAINING] = True
+        if self._is_withdrawn:
+            published.pop(self._port_name, None)
+            published = as_draining(published)
         return published

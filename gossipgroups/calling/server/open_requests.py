@@ -19,6 +19,7 @@ import json
 from collections.abc import Iterable
 from typing import Any
 
+from gossipgroups.api.stop_steps import in_request
 from gossipgroups.calling.rules.sessions import find_session
 from gossipgroups.calling.server.uvicorn_internals import App
 
@@ -146,6 +147,7 @@ class OpenRequests:
 
     async def __call__(self, scope: Any, receive: Any, send: Any) -> None:
         """Run a request."""
+        in_request.set(True)  # each request has a task of its own
         if scope["type"] != "http":
             await self._app(scope, receive, send)
             return

@@ -16,11 +16,13 @@ from typing import Any, Literal, Self
 import uvicorn
 
 from gossipgroups.api.arguments import Name
+from gossipgroups.api.asyncio_tasks import Shield
 from gossipgroups.api.base import latest_handle_of
 from gossipgroups.api.blocking import BlockingCoordinator, Request
+from gossipgroups.api.termination import current_stopper
 from gossipgroups.calling.arguments import check_coordinator
 from gossipgroups.calling.log import logger
-from gossipgroups.calling.loops import current_time, shielded
+from gossipgroups.calling.loops import current_time, shielded, wait_until_done
 from gossipgroups.calling.schemes import CallersScheme
 from gossipgroups.calling.server.address import select_listeners
 from gossipgroups.calling.server.advertising import default_drain_limit
@@ -50,6 +52,8 @@ from gossipgroups.calling.server.uvicorn_internals import (
     wrap_protocols,
 )
 from gossipgroups.errors import GossipError, InvalidValue, shortened
+from gossipgroups.process.futures import Future
+from gossipgroups.runtime.handle import NodeHandle
 from gossipgroups.settings.parsing import parse_timeout
 
 MIN_KEEP_ALIVE = 75
@@ -73,7 +77,8 @@ class Server(uvicorn.Server):
 
     SIGTERM and Ctrl-C stop all `Server`s of a process, and `server.should_exit = True` stops one. The server
     then gives its MCP sessions `Config.drain_timeout` to end, leaves the group, finishes its replies, and
-    cuts off subscriptions. The steps and their limits are in docs/calling.md#the-stop.
+    cuts off subscriptions. The steps and their limits are in docs/calling.md#the-stop. If this process calls
+    for jobs in the group, the member only withdraws its port at first, and leaves at the end.
 
     Callers count a stream that they cancel before its first data against the member. If an event stream can
     be silent for long, begin it with a comment line.
@@ -145,6 +150,9 @@ class Server(uvicorn.Server):
         self._join_error: Exception | None = None
         self._current_stop: Stop | None = None
         self._was_signalled = self._has_stop_begun = False
+        self._membership: asyncio.Task[None] | None = None
+        self._refusing: NodeHandle | None = None
+        """The run that takes no new work because a signal has stopped this server."""
         self._readiness = Readiness(coordinator, group, lambda: self.should_exit or self._has_stop_begun)
         self._host_state: dict[str, Any] | None = None
         """The state of the lifespan that runs this server, if one does."""
@@ -231,21 +239,39 @@ class Server(uvicorn.Server):
     async def serve(self, sockets: list[socket.socket] | None = None) -> None:
         """Serve until the stop has ended. As in uvicorn, `sockets` replace the host and port of the settings.
 
+        After a signal that the program does not handle itself, this returns when the process's jobs have
+        ended too; see docs/process.md#signals.
+
         If another running process holds the member's id, the server shuts down, and this raises
-        `MemberAlreadyJoined`.
+        `MemberAlreadyJoined`. Likewise, it raises `CoordinatorClosed` if the coordinator has crashed, and is
+        not restarted within `Config.drain_timeout`.
         """
         given_config = self.config
         self._join_error = self._current_stop = None  # they may be left from an earlier call
         self._finishing_deadline = -inf
         self._was_signalled = False
         self._stream_guard = StreamGuard(self)
+        stopper, has_finished = current_stopper(), Future[None]()
+
+        def finish() -> Future[None]:
+            self.should_exit = self._was_signalled = True
+            return has_finished
+
+        stopper.servers[self] = finish
         try:
             await super().serve(sockets)
+            has_finished.set_result(None)
+            if self._was_signalled and stopper.stop is not None:
+                await wait_until_done(stopper.stop.jobs_ended)  # the program may now close what they use
         finally:
+            stopper.servers.pop(self, None)
+            has_finished.set_result(None)
             self.config, self._sealed_port = given_config, None
             # uvicorn skips its shutdown if it is cancelled.
             self._end_readiness()
             stop_listening(self)
+            if self._host_state is None:
+                await self._leave()
         if self._join_error is not None:
             raise self._join_error
 
@@ -254,7 +280,7 @@ class Server(uvicorn.Server):
         """Serve during a block in the application's own lifespan, and yield this server.
 
         The worker then has two servers: this one, and the *outer server*, which uvicorn's command or gunicorn
-        has started. The recipe is in docs/servers.md#fastapi-and-uvicorn.
+        has started. The recipe is in docs/servers.md#workers-that-other-members-call.
 
         - **Entering the block** waits for the join. It raises the errors of `serve`, so that the worker fails
           to start. If the coordinator has `on_ready`, the entry does not wait for a seed to answer.
@@ -264,7 +290,8 @@ class Server(uvicorn.Server):
           it logs any error, and sends SIGTERM to the worker. Leaving the block then raises that error. No
           signal is sent if the block runs outside the main thread, or if the process has no handler for
           SIGTERM. The log then says that the worker gets no more calls.
-        - **Leaving the block** stops this server, if it is still running.
+        - **Leaving the block** stops this server, if it is still running. After a signal, it then cancels the
+          coordinator's `on_ready`, so that those jobs end before the lifespan closes what they use.
 
         Args:
             state: The dict that your lifespan yields, because this server does not run the lifespan again.
@@ -273,7 +300,9 @@ class Server(uvicorn.Server):
         """
 
         def is_ready() -> bool:
-            return self._server_member.has_joined or (self.started and self._coordinator.phase == "starting")
+            phase = self._coordinator.phase
+            is_waiting = phase == "starting" or (phase != "running" and bool(self._coordinator._recovery))
+            return self._server_member.has_joined or (self.started and is_waiting)
 
         if state is not None and not isinstance(state, dict):
             raise InvalidValue(f"'state' must be the dict that the lifespan yields, got {shortened(state)}")
@@ -284,6 +313,10 @@ class Server(uvicorn.Server):
         finally:
             self._host_state = None
             self._end_readiness()
+            with Shield() as shield:
+                if self._was_signalled:
+                    await self._coordinator._end_on_ready(shield)
+                await shield.wait(self._leave)
 
     @contextmanager
     def capture_signals(self) -> Generator[None]:
@@ -323,21 +356,24 @@ class Server(uvicorn.Server):
 
         :meta private:
         """
-        membership = asyncio.create_task(self._stay_advertised())
+        leaving = membership = self._membership = asyncio.create_task(self._stay_advertised())
         try:
             await self._serve_until_stop()
             if self._conversation_timeout is not None:
                 await self._drain_conversations(membership, self._conversation_timeout)
             elif self._conversation_tracker.has_issued_session:  # if none is open, one may be on its way
                 await self._drain_sessions(membership)
-            membership.cancel()  # it leaves, and waits until callers know that
+            if self._server_member.runs_jobs:  # the open requests may need them
+                leaving = asyncio.create_task(self._server_member.withdraw())
+            else:
+                membership.cancel()  # it leaves, and waits until callers know that
             stop = self._begin_stop()
-            while not membership.done() and stop.may_wait:
-                await asyncio.wait([membership], timeout=DRAIN_CHECK_INTERVAL)
+            while not leaving.done() and stop.may_wait:
+                await asyncio.wait([leaving], timeout=DRAIN_CHECK_INTERVAL)
         finally:
-            membership.cancel()
+            leaving.cancel()
             with shielded():
-                await asyncio.wait([membership])
+                await asyncio.wait([leaving])
 
     async def on_tick(self, counter: int) -> bool:
         """Do the periodic work, and return whether the stop begins.
@@ -389,6 +425,18 @@ class Server(uvicorn.Server):
             await super().main_loop()
         finally:
             self._has_stop_begun = True  # a cancellation and `limit_max_requests` do not set `should_exit`
+        if self._was_signalled:
+            self._refusing = latest_handle_of(self._coordinator)
+            self._refusing.refuse_work(self)
+
+    async def _leave(self) -> None:
+        """End a membership that was kept for the group's jobs, and leave the rest to the program."""
+        if (membership := self._membership) is not None and membership.cancel():
+            with shielded():
+                await asyncio.wait([membership])
+        if self._refusing is not None:
+            self._refusing.accept_work(self)
+        self._membership = self._refusing = None
 
     def _end_readiness(self) -> None:
         if self._host_state is None:  # otherwise the worker stops next, with its own port still open

@@ -9,14 +9,15 @@ from __future__ import annotations
 import asyncio
 import inspect
 import signal
-import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from types import FrameType
 
 import uvicorn
 
-from gossipgroups.api.termination import is_default
+from gossipgroups.api.stop_steps import Stopper, is_default
+from gossipgroups.api.termination import current_stopper
 from gossipgroups.calling.server.uvicorn_internals import listening_sockets
 
 Listener = Callable[[int, FrameType | None], object]
@@ -45,6 +46,8 @@ class _SharedHandler:
             self._was_called = True
             for listener in list(self.listeners):
                 listener(number, frame)
+            if (stopper := self._find_stopper()) is not None:
+                stopper.begin_beside_program(number)
         elif _SharedHandler._is_replaying:
             self._call_previous()
         else:
@@ -59,6 +62,13 @@ class _SharedHandler:
         server's stop, which would then wait for ever for an event stream on the server's own port.
         """
         return _plain_server_of(self._previous)
+
+    def _find_stopper(self) -> Stopper | None:
+        """Return what stops the rest of the process, unless the program or another server handles that."""
+        terminate = signal.getsignal(signal.SIGTERM)
+        stopper = terminate._previous if isinstance(terminate, _SharedHandler) else terminate
+        is_unhandled = self._number == signal.SIGTERM or _is_pythons(self._previous)
+        return stopper if is_unhandled and isinstance(stopper, Stopper) else None
 
     def reclaim(self) -> None:
         """Become the handler again if an earlier plain server has ended, and put back its own predecessor."""
@@ -107,6 +117,12 @@ class _SharedHandler:
         return self._number == signal.SIGTERM or inspect.ismethod(self._previous)
 
 
+def _is_pythons(handler: object) -> bool:
+    """Return whether a handler of Ctrl-C is none of the program's own."""
+    owner = getattr(handler.func, "__self__", None) if isinstance(handler, partial) else None
+    return not callable(handler) or handler is signal.default_int_handler or isinstance(owner, asyncio.Runner)
+
+
 def _belongs_to_a_server(handler: object) -> bool:
     return _plain_server_of(handler) is not None or isinstance(handler, _SharedHandler)
 
@@ -126,7 +142,7 @@ def _is_stopping(handler: object) -> bool:
 @contextmanager
 def listening(number: int, listener: Listener) -> Iterator[None]:
     """Call `listener` for a signal during the block. Outside the main thread, do nothing."""
-    if threading.current_thread() is not threading.main_thread():
+    if not current_stopper().is_main_thread():
         yield
         return
     current = signal.getsignal(number)

@@ -29,15 +29,27 @@ class Share:
             does a shard that has no named keys.
         warn_after: The seconds after which a slow load is logged, as is a long wait for another member's
             cleanup.
+        drain_wait: Makes SIGTERM call `drain`, with this `wait`, before it cancels the other jobs.
+        drain_deadline: Likewise, with this `deadline`. With neither, SIGTERM cancels all shards at once. Both
+            apply only if the library handles the signal; see docs/process.md#signals.
     """
 
     def __init__(
-        self, *, needs_state: bool = False, max_moves: int | None = None, warn_after: float | str = 60
+        self,
+        *,
+        needs_state: bool = False,
+        max_moves: int | None = None,
+        warn_after: float | str = 60,
+        drain_wait: float | str | None = None,
+        drain_deadline: float | str | None = None,
     ) -> None:
         if type(needs_state) is not bool:
             raise InvalidValue(f"'needs_state' must be True or False, got {shortened(needs_state)}")
         max_moves = check_integer("max_moves", max_moves, 1, MAX_SHARDS)
         self._terms = Terms(needs_state, max_moves, parse_timeout(warn_after, "'warn_after'"))
+        self._at_stop: DrainTimes | None = None
+        if drain_wait is not None or drain_deadline is not None:
+            self._at_stop = _parse_drain(0 if drain_wait is None else drain_wait, drain_deadline, "drain_")
         self._calls: dict[Offer, Callable[[], object]] = {}
         """The open calls, each with a function that makes the gossip loop read the terms."""
 
@@ -83,11 +95,16 @@ class Share:
         Cancelling a job call or stopping the coordinator cancels all shards at once, so wait for the calls to
         return first.
         """
-        wait = parse_duration(wait, "'wait'")
-        deadline = wait + MOVE_TIME if deadline is None else parse_duration(deadline, "'deadline'")
-        self._terms.drain = DrainTimes(wait, deadline).earliest(self._terms.drain)
+        self._terms.drain = _parse_drain(wait, deadline).earliest(self._terms.drain)
         self._notify()
 
     def _notify(self) -> None:
         for notify in list(self._calls.values()):
             notify()
+
+
+def _parse_drain(wait: float | str, deadline: float | str | None, prefix: str = "") -> DrainTimes:
+    wait = parse_duration(wait, f"'{prefix}wait'")
+    if deadline is None:
+        return DrainTimes(wait, wait + MOVE_TIME)
+    return DrainTimes(wait, parse_duration(deadline, f"'{prefix}deadline'"))

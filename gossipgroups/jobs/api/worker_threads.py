@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from contextvars import copy_context
 from functools import partial
 from typing import cast
@@ -12,6 +13,7 @@ import trio
 
 from gossipgroups.errors import InvalidValue
 from gossipgroups.introspection import inspect_callable
+from gossipgroups.jobs.api.supervisor import current_run
 from gossipgroups.transport.network import in_asyncio
 
 
@@ -21,11 +23,9 @@ async def to_thread_and_wait[**P, T](function: Callable[P, T], /, *args: P.args,
     Once the function has begun, a cancellation takes effect only when it has ended. `asyncio.to_thread` would
     abandon it, and its work would then overlap the job's successor. If it still waits for a free thread, the
     cancellation is immediate, and it is never called. This works in asyncio, in trio and in simulations.
+
+    In a job, a stop by SIGTERM waits for the function without a limit; see docs/process.md#signals.
     """
-    import asyncio  # noqa: PLC0415 - other jobs need no asyncio
-
-    from gossipgroups.api.asyncio_tasks import Shield  # noqa: PLC0415
-
     if (info := inspect_callable(function)).is_async:
         raise InvalidValue(f"cannot run {info.name} in a thread: it is async; await it instead")
 
@@ -34,6 +34,28 @@ async def to_thread_and_wait[**P, T](function: Callable[P, T], /, *args: P.args,
             return function(*args, **kwargs)
         except StopIteration as error:  # a future cannot hold one, and would never complete
             raise RuntimeError(f"{info.name} raised StopIteration") from error
+
+    with _awaited_by_stop():
+        return await _call_in_thread(call)
+
+
+@contextmanager
+def _awaited_by_stop() -> Iterator[None]:
+    if (run := current_run.get(None)) is None:
+        yield
+        return
+    call, calls = object(), run.supervisor.stopper.blocking_calls
+    calls[call] = run.supervisor.cleaned_up
+    try:
+        yield
+    finally:
+        del calls[call]
+
+
+async def _call_in_thread[T](call: Callable[[], T]) -> T:
+    import asyncio  # noqa: PLC0415 - other jobs need no asyncio
+
+    from gossipgroups.api.asyncio_tasks import Shield  # noqa: PLC0415
 
     try:
         task = asyncio.current_task()

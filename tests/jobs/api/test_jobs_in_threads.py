@@ -137,7 +137,7 @@ def test_async_with_ends_normally_after_a_stop_during_its_drain():
             await coordinator.join_group("g", create=True)
             call = asyncio.create_task(gg.run_in_one(coordinator, "g", job))
             await started.wait()
-        with pytest.raises(gg.CoordinatorClosed):
+        with pytest.raises(asyncio.CancelledError):
             await call
 
     asyncio.run(main())

@@ -497,6 +497,7 @@ def test_death_by_a_signal_is_a_failure_for_peers():
             coordinator.watch_leave_group("g", events.append)
             await coordinator.join_group("g", create=True)
             await asyncio.sleep(6 if host == "server" else 100)
+            signal.signal(signal.SIGTERM, signal.SIG_DFL)
             os.kill(os.getpid(), signal.SIGTERM)
 
     def has_failed(up):
