@@ -9,7 +9,7 @@ from itertools import groupby
 from traceback import walk_stack
 from types import AsyncGeneratorType, CoroutineType, FrameType, GeneratorType
 
-from gossipgroups.process.green_threads import native
+from gossipgroups.process.green_threads import main_thread_id, native
 
 HIDDEN_PACKAGES = sys.stdlib_module_names | {"gossipgroups", "trio"}
 MAX_FRAMES = 8
@@ -39,6 +39,12 @@ def stack_reader() -> Callable[[], list[FrameType]]:
         return [frame for frame, _ in walk_stack(innermost)][::-1] if innermost else []
 
     return read
+
+
+def main_thread_frames() -> list[FrameType]:
+    """Return the main thread's frames, innermost first."""
+    innermost = sys._current_frames().get(main_thread_id())
+    return [frame for frame, _ in walk_stack(innermost)] if innermost else []
 
 
 def package_of(frame: FrameType) -> str:

@@ -159,7 +159,7 @@ EXEMPT = {
         schedule.MAX_EARLIER_BATCHES polls.MAX_RETRY_FACTOR seed_rounds.MAX_JOIN_BACKOFF node.MAX_LAG
         connections.MAX_BACKOFF connectivity.MAX_SILENCE_FRACTION order.MAX_RATE routing.MAX_RETRY_DELAY
         routing.MAX_REPEAT_DELAY start_messages.MAX_REMINDER runner.MAX_JOIN_EXTENSION
-        runner.MAX_DIRECTORY_WAIT lease.MAX_SILENT_SHARE
+        runner.MAX_DIRECTORY_WAIT lease.MAX_SILENT_SHARE reloaders.MAX_INTERVAL
         congestion.INITIAL_WINDOW congestion.MAX_DELAY_SHARE congestion.MAX_ROUND_TRIP
         congestion.SMALLEST_WINDOW
     """,
