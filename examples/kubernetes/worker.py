@@ -90,7 +90,7 @@ def drain_on_sigterm() -> Iterator[None]:
 
 
 async def work(coordinator: BlockingCoordinator) -> None:
-    """Run this worker's shards. If this raises, the coordinator stops and the liveness probe fails."""
+    """Run this worker's shards. If this raises, the coordinator stops, and starts again after a pause."""
     coordinator.watch_leave_group(GROUP, log_leave)
     await coordinator.join_group(GROUP, create=True)
     logger.info("joined as %s", coordinator.member_id)

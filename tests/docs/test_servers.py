@@ -2,8 +2,6 @@
 
 import ast
 import asyncio
-import sys
-from types import SimpleNamespace
 
 import pytest
 
@@ -14,17 +12,13 @@ from tests.support.manual import ROOT, blocks_of
 LISTINGS = {block.code.partition("\n")[0]: block.code for block in blocks_of(ROOT / "docs" / "servers.md")}
 
 
-def test_reading_a_group_raises_two_exceptions_until_work_has_run(monkeypatch):
-    monkeypatch.setitem(
-        sys.modules, "reminders", SimpleNamespace(send_reminders_async=lambda: asyncio.Event().wait())
-    )
+def test_reading_a_group_raises_two_exceptions_until_the_worker_has_joined(monkeypatch):
     monkeypatch.setenv("GOSSIPGROUPS_SEEDS", "seed")
-    service, outcomes = {}, []
-    exec(LISTINGS["# service.py"], service)  # noqa: S102 - our own manual
+    outcomes = []
 
     async def slow_work(coordinator):
         await asyncio.sleep(1)
-        await service["work"](coordinator)
+        await coordinator.join_group("workers", create=True)
 
     async def program(host):
         if host == "seed":

@@ -2,6 +2,7 @@
 
 import os
 import re
+import signal
 import subprocess
 import sys
 from collections import Counter
@@ -93,7 +94,7 @@ def test_fleet_on_three_hosts_calls_divides_its_shards_and_hands_them_over(lab, 
         subprocess.run(on(hosts[1], "gossipgroups check"), check=True, timeout=LIMIT, **options)
 
         processes[2].terminate()
-        assert processes[2].wait(LIMIT) == 0
+        assert processes[2].wait(LIMIT) == -signal.SIGTERM
         wait_for_shares(12, 12, 0)
         printed = subprocess.check_output(
             on(hosts[2], "python client.py translate"), timeout=LIMIT, **options

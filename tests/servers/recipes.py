@@ -19,6 +19,9 @@ RECIPES = {
     if block.language in ("python", "ini", "text")
 }
 """The page's files, by the name in their first line. They listen on loopback, as the tests' nodes do."""
+SERVICE_WITH_LIFESPAN = RECIPES["the lifespan of service.py"] + RECIPES["service.py"].replace(
+    'member_lifespan(coordinator, "agents")', "lifespan"
+)
 OUTAGE = float(os.environ.get("GOSSIPGROUPS_OUTAGE", "0"))
 RECOVERY_SECONDS = 15
 
@@ -31,8 +34,9 @@ class Site:
         self.peer, self.directory, self.server = peer, directory, None
         self.joined, self.reasons, self.tracebacks = set(), {}, 0
         peer.create_group("workers").get(LIMIT)
-        peer.watch_join_group("workers", lambda event: self.joined.add(pid_of(event)))
-        peer.watch_leave_group("workers", lambda event: self.reasons.update({pid_of(event): event.reason}))
+        for group in ("workers", "agents"):
+            peer.watch_join_group(group, lambda event: self.joined.add(pid_of(event)))
+            peer.watch_leave_group(group, lambda event: self.reasons.update({pid_of(event): event.reason}))
         shutil.copy(Path(__file__).with_name("reminders.py"), directory)
         self.write("notes", "")
         self.env = {

@@ -22,7 +22,7 @@ from uuid import uuid4
 import httpx2
 import pytest
 
-from tests.servers.recipes import RECIPES
+from tests.servers.recipes import RECIPES, SERVICE_WITH_LIFESPAN
 from tests.support.manual import ROOT
 from tests.support.packages import needs, report_missing
 from tests.support.waiting import LIMIT, free_port, wait_until
@@ -234,7 +234,7 @@ def processes(site):
     for program in ("haproxy", "prometheus"):
         if shutil.which(program) is None:
             report_missing(f"the program {program}")
-    recipe = RECIPES["service.py"]
+    recipe = SERVICE_WITH_LIFESPAN
     assert recipe.count(ENTRY) == 1
     parts = [recipe.replace(ENTRY, FINISH + ENTRY), RECIPES["the end of service.py"], TURN]
     site.write("service.py", "\n".join(parts))

@@ -11,7 +11,7 @@ import httpx2
 import pytest
 
 from gossipgroups.calling import GroupTransport
-from tests.servers.recipes import RECIPES, gunicorn
+from tests.servers.recipes import RECIPES, SERVICE_WITH_LIFESPAN, gunicorn
 from tests.support.packages import needs
 from tests.support.waiting import LIMIT
 
@@ -25,7 +25,7 @@ import asyncio, os, pathlib
 @app.post("/work")
 async def work_briefly():
     await asyncio.sleep(0.2)  # so that calls are open at the signal
-    return {"name": app.state.coordinator.member_id, "pid": os.getpid()}
+    return {"name": coordinator.member_id, "pid": os.getpid()}
 
 def finishing(server):
     server.finish_conversations(pathlib.Path("done").exists, timeout=600)
@@ -35,8 +35,8 @@ def finishing(server):
 
 def write_agent(site, changes=None):
     """Save the recipe with more routes, after replacing each key of `changes` with its value."""
-    recipe = RECIPES["service.py"]
-    for old, new in {"on_ready=work": "", **(changes or {})}.items():
+    recipe = SERVICE_WITH_LIFESPAN if changes else RECIPES["service.py"]
+    for old, new in (changes or {}).items():
         assert recipe.count(old) == 1
         recipe = recipe.replace(old, new)
     site.write("agent.py", recipe + ROUTES)
@@ -139,7 +139,7 @@ def test_worker_finishes_its_conversations(site):
 
 @pytest.mark.parametrize("way", ["single", "gunicorn"])
 def test_refused_join_stops_the_worker(site, way):
-    write_agent(site, {'coordinator, "agents")': 'coordinator, "agents", "billing")'})
+    write_agent(site, {'None), coordinator, "agents")': 'None), coordinator, "agents", "billing")'})
     site.peer.join_group(GROUP, member_id="billing", create=True).get(LIMIT)
     site.launch(command_of(site, way), [])
     assert site.server.wait(LIMIT) != 0

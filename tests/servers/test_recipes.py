@@ -84,6 +84,32 @@ def test_django_in_gunicorn(site):
     site.shut_down_and_check()
 
 
+def test_start_in_the_master_of_gunicorn_is_refused(site):
+    needs("django", "gunicorn")
+    site.write("settings.py", DJANGO_SETTINGS)
+    site.launch(gunicorn(site, "--preload wsgi:application"), ["background.py", "wsgi.py"])
+    site.wait(lambda: site.server.poll() is not None)
+    assert "post_worker_init, or remove --preload" in site.log
+    assert not site.joined
+
+
+@pytest.mark.parametrize("framework", ["django", "flask"])
+def test_parent_of_a_reloader_gives_up_the_job(site, framework):
+    """The parent has joined, and runs the job, before its reloader begins."""
+    needs(framework)
+    start = (
+        "import background, pathlib, time\nbackground.start()\n"
+        "while not pathlib.Path('notes').read_text(): time.sleep(0.05)\n"
+    )
+    site.write("settings.py", f"import django\n{start}{DJANGO_SETTINGS.replace('wsgi.', 'reminders.')}")
+    site.write("app.py", f"import flask\n{start}flask.Flask('app').run(debug=True, port={site.port})")
+    site.launch(
+        f"django runserver 127.0.0.1:{site.port}" if framework == "django" else "app", ["background.py"]
+    )
+    site.wait(lambda: site.server.pid in site.reasons and site.owner in site.workers)
+    site.check()
+
+
 def test_django_runserver(site):
     needs("django")
     site.write("settings.py", DJANGO_SETTINGS)
@@ -101,6 +127,7 @@ def test_django_runserver(site):
 def test_flask_reloader(site):
     needs("flask")
     site.start(f"flask run --debug --port {site.port}", ["background.py", "app.py"], workers=1)
+    site.wait(lambda: site.server.pid not in site.workers and site.owner in site.workers)
     # A worker joins while it loads the application, so wait until it serves before ending it. Earlier,
     # SIGTERM has no handler yet, or Werkzeug closes the socket under its own thread and prints a traceback.
     site.request()
@@ -109,7 +136,7 @@ def test_flask_reloader(site):
         site.wait(lambda: "reloading" in site.log or (site.directory / "reminders.py").touch())
 
     site.replace_workers(edit)
-    assert site.server.pid not in site.joined
+    assert site.server.pid not in site.workers
     site.request()
     site.shut_down_and_check(site.owner)
 

@@ -58,7 +58,7 @@ PAGES = (
         {
             "Transports": "AsyncGroupTransport GroupTransport",
             "Other protocols": "Clients Connection grpc_channel",
-            "Servers": "Server advertised ServerTLS",
+            "Servers": "Server member_lifespan advertised ServerTLS",
         },
     ),
     Page(
