@@ -13,8 +13,10 @@ its next run. Calls on demand have uneven pauses, and so rarely make anybody wai
 from __future__ import annotations
 
 from collections.abc import Collection
+from math import inf
 
-from gossipgroups.jobs.rules.record import Participant
+from gossipgroups.jobs.rules.clashes import clash
+from gossipgroups.jobs.rules.record import Claim, Participant
 from gossipgroups.protocol.ids import NodeId
 
 READING_TIME = 1.0
@@ -103,3 +105,60 @@ class Pauses:
             if max(pauses) <= spread * min(pauses) + SCHEDULING_NOISE:
                 return RESERVED_PAUSES * max(pauses) + SCHEDULING_NOISE
         return 0.0
+
+
+class Returns:
+    """Keeps this node's claim on a job that has returned here: first to announce, and then to reserve it."""
+
+    def __init__(self) -> None:
+        self.pauses = Pauses()
+        self._announcement: Announcement | None = None
+        self._reserved_until: float | None = None
+
+    @property
+    def is_announcing(self) -> bool:
+        """Whether the call that ran the job must still wait for the other callers."""
+        return self._announcement is not None
+
+    @property
+    def keeps_claim(self) -> bool:
+        """Whether the claim is kept although the job has returned."""
+        return self.deadline < inf
+
+    @property
+    def deadline(self) -> float:
+        """When the announcement or the reservation ends."""
+        if self._announcement is not None:
+            return self._announcement.ends_at
+        return inf if self._reserved_until is None else self._reserved_until
+
+    def note_call(self, now: float) -> None:
+        """End a pause, and the reservation that has waited for this call."""
+        self._reserved_until = None
+        self.pauses.note_call(now)
+
+    def announce(self, version: int, now: float) -> None:
+        """Begin to tell the other callers. `version` is that of the last claim before the return."""
+        self._announcement = Announcement(version, now)
+
+    def give_up(self) -> None:
+        """End the announcement or the reservation."""
+        self._announcement = self._reserved_until = None
+
+    def step(
+        self, own: Claim, others: Collection[Participant], converged: int, now: float, *, has_next_call: bool
+    ) -> None:
+        """Pass from the announcement to a reservation if the calls are those of a loop, and end either."""
+        if self._announcement is not None:
+            self._announcement.step(others, converged, now)
+            if now < self._announcement.ends_at:
+                return
+            self.give_up()
+            if not has_next_call:
+                self.pauses.note_return(now)
+                self._reserved_until = now + self.pauses.reservation
+        # Another function's call would never return with this loop's runs.
+        if self.keeps_claim and (
+            now >= self.deadline or any(clash(own.fingerprint, one.claim.fingerprint) for one in others)
+        ):
+            self.give_up()

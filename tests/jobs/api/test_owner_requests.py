@@ -387,13 +387,13 @@ async def test_request_holds_its_key_if_the_shard_opens_during_the_lookup(autoju
 
     def open_late(grant, *arguments):
         if grant in unopened:
-            grant.keys = unopened.pop(grant)
+            grant.progress.keys = unopened.pop(grant)
         return admits(grant, *arguments)
 
     def find_before_opening(table, group, envelope):
         for local in table._jobs.values():
             for grant in chain.from_iterable(grants.values() for grants in local.offers.values()):
-                unopened[grant], grant.keys = unopened.get(grant, grant.keys), None
+                unopened[grant], grant.progress.keys = unopened.get(grant, grant.progress.keys), None
         found.append(find_grants(table, group, envelope))
         return found[-1]
 

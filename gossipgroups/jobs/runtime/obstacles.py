@@ -1,0 +1,123 @@
+"""Explains why a job does not start, load or end on this node. `JobLog` reports the causes that last."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from typing import NamedTuple
+
+from gossipgroups.errors import describe_outdated
+from gossipgroups.jobs.rules.claimant import Claimant
+from gossipgroups.jobs.rules.fencing import TOKENS_PER_SECOND
+from gossipgroups.jobs.rules.job import Job
+from gossipgroups.jobs.rules.record import Participant, Shards, union
+from gossipgroups.jobs.rules.returns import Returns
+from gossipgroups.jobs.runtime.calls import Grant
+from gossipgroups.jobs.runtime.eligibility import Eligibility
+from gossipgroups.jobs.runtime.job_log import Obstacle
+from gossipgroups.protocol.versions import OLDEST_RELEASE
+
+MAX_CLOCK_LAG = 60.0
+"""Seconds by which the job's fencing tokens may be ahead of this node's wall clock without a warning."""
+
+
+class Application(NamedTuple):
+    """The state of the job's calls and runs in this process."""
+
+    has_calls: bool
+    stands_back: bool
+    loaded: Shards
+    ending: Shards
+    """Shards whose grant was revoked and has not been released."""
+    unreleased: Collection[Grant]
+    warn_after: float
+    """As in its `Share`."""
+
+
+class Obstacles:
+    """Finds the obstacles of one job."""
+
+    def __init__(self, job: Job, claimant: Claimant, returns: Returns) -> None:
+        self._job = job
+        self._claimant = claimant
+        self._returns = returns
+        self._was_member = False
+        self._had_enough_callers = False
+
+    def find(
+        self, others: Collection[Participant], eligibility: Eligibility, application: Application
+    ) -> Iterator[Obstacle]:
+        """Yield the current obstacles. Call this after each step of the claimant."""
+        claim = self._claimant.claim
+        self._was_member |= eligibility.is_member
+        self._had_enough_callers |= len(others) + 1 >= self._job.min_members
+        if ending := claim.stopping | application.ending:
+            cause = _why_not_ended(application.unreleased)
+            yield Obstacle(cause, ending, is_per_shard=True, topic="cancelled")
+        elif application.has_calls and (blockage := self._why_blocked(others, eligibility)):
+            yield Obstacle(blockage, claim.waiting)
+        elif application.has_calls and self._job.shards is None and not claim.running:
+            yield from self._why_waiting(others)
+        if application.stands_back and application.has_calls:
+            yield Obstacle(
+                "this process was repeatedly too slow to start it, so other members go first until it stays "
+                "responsive; look for blocking calls, or a lack of CPU time"
+            )
+        loading = claim.running & ~(application.loaded | ending)
+        yield from self._why_rollouts_wait(others, loading, application.warn_after)
+
+    def _why_rollouts_wait(
+        self, others: Collection[Participant], loading: Shards, patience: float
+    ) -> Iterator[Obstacle]:
+        if loading:
+            text = (
+                f"it is still loading after {patience:g} s, which holds up rollouts; check that it reaches "
+                "share_state, or raise warn_after"
+            )
+            yield Obstacle(text, loading, is_per_shard=True, patience=patience)
+        missing, responsive = self._claimant.missing, (other for other in others if not other.is_suspect)
+        if held := missing and missing & union(other.claim.stopping for other in responsive):
+            text = (
+                f"its previous owner's cleanup has not ended after {patience:g} s, which holds up rollouts; "
+                "`gossipgroups jobs` names that member"
+            )
+            yield Obstacle(text, held, is_per_shard=True, patience=patience)
+
+    def _why_waiting(self, others: Collection[Participant]) -> Iterator[Obstacle]:
+        if any(other.claim.has_returned for other in others):
+            text = (
+                "another member calls it at regular intervals, so this call waits for that member's next "
+                "run; if it must run now, give it a key of its own"
+            )
+            yield Obstacle(text, topic="waiting", is_expected=self._returns.pauses.reservation > 0)
+        elif any(other.claim.running for other in others):
+            yield Obstacle("it runs on another member", topic="waiting", is_expected=True)
+
+    def _why_too_few_callers(self, others: Collection[Participant], eligibility: Eligibility) -> str:
+        problem = f"fewer than min_members={self._job.min_members}"
+        node = eligibility.node
+        if node.is_minority or node.standing.holders or any(other.is_suspect for other in others):
+            return f"{problem} callers are reachable; check the network, and whether the others still run"
+        if self._had_enough_callers:  # `doubt_timeout` may have ended the wait for the others
+            return f"{problem} callers are left; check the network if the others still run, or start more"
+        return f"{problem} members call for it; start more"
+
+    def _why_blocked(self, others: Collection[Participant], eligibility: Eligibility) -> str | None:
+        if not self._was_member:  # leaving the group later is a way to drain a member
+            return "this member is not in the group; check the group id, and call join_group"
+        if eligibility.outdated_nodes:
+            return describe_outdated(eligibility.outdated_nodes, OLDEST_RELEASE)
+        if len(others) + 1 < self._job.min_members and not self._returns.is_announcing:
+            return self._why_too_few_callers(others, eligibility)
+        if self._claimant.tokens.highest / TOKENS_PER_SECOND > eligibility.node.wall_time + MAX_CLOCK_LAG:
+            clock = "its fencing tokens are ahead of this machine's clock; check the clocks of all members"
+            return self._claimant.obstacle or clock
+        return self._claimant.obstacle
+
+
+def _why_not_ended(unreleased: Collection[Grant]) -> str:
+    if any(grant.revoked.done() and not grant.progress.is_notified for grant in unreleased):
+        return (
+            "it cannot be cancelled while this process's event loop is blocked; look for a blocking "
+            "call, and move it to to_thread_and_wait"
+        )
+    return "it was cancelled but has not ended, so no other member can start it; check its cleanup"
