@@ -114,6 +114,7 @@ async def test_restart_of_a_restored_block_is_a_leave_and_a_join(autojump_clock)
             await trio.sleep(1)
             b.watch_group("g", (events := []).append)
             await trio.sleep(1)
+        a.renew_lease()
         async with a.membership("g", "new"):
             await trio.sleep(1)
             assert list(map(type, events)) == [gg.MemberJoinedGroup, gg.MemberLeftGroup, gg.MemberJoinedGroup]

@@ -357,3 +357,21 @@ async def test_paced_job_takes_over_after_its_pace_without_overlap(cluster, auto
     assert cluster.shares() == {"a": 6}
     await trio.sleep(1.5)
     assert (cluster.shares(), cluster.overlaps) == ({"a": 12}, 0)
+
+
+async def test_joins_do_not_hide_a_hang_from_the_lease(cluster, autojump_clock):
+    async def renew_and_join(coordinator):
+        for turn in range(1000):
+            if turn < 10:
+                coordinator.renew_lease()
+            await coordinator.join_group(f"room-{turn}", create=True)
+            await cluster.sleep(1)
+
+    def body(coordinator):
+        return cluster.gather([partial(renew_and_join, coordinator), partial(cluster.one, coordinator)])
+
+    await cluster.start("a", body, wait=8, lease=5)
+    await cluster.start("b", cluster.one, wait=4)
+    assert cluster.shares() == {"a": 1}
+    await trio.sleep(15)
+    assert cluster.shares() == {"b": 1}
