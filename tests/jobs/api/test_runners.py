@@ -33,7 +33,33 @@ async def test_jobs_are_told_apart_by_group_key_and_count(cluster, autojump_cloc
     await cluster.start("b", partial(cluster.shards, count=1, key=7))
     runners = partial(gg.runners, cluster.coordinators["a"])
     assert (runners("g", key="7"), runners("g", 1, key=7)) == ({0: "a"}, {0: "b"})
-    assert runners("g") == runners("other", key=7) == runners("g", 2, key=7) == {}
+    assert runners("g") == runners("other", key=7) == {}
+
+
+async def test_count_that_no_caller_passes_is_refused(cluster, autojump_clock):
+    await cluster.start("a", cluster.shards)
+    await cluster.start("b", partial(cluster.one, key="single"), wait=2)
+    await cluster.start("c", idle, wait=2)
+    runners = partial(gg.runners, cluster.coordinators["c"], "g")
+    for count in (None, 16):
+        with pytest.raises(gg.InvalidValue, match=f"count={count}, .*; pass 12 as the count"):
+            runners(count)
+    with pytest.raises(gg.InvalidValue, match="omit the count"):
+        runners(12, key="single")
+
+
+async def test_both_counts_of_a_deployment_get_an_answer(cluster, autojump_clock):
+    async def call_briefly(coordinator):
+        await cluster.shards(coordinator, share=share)
+
+    share = gg.Share()
+    await cluster.start("a", call_briefly)
+    await cluster.start("b", partial(cluster.shards, count=16), wait=2)
+    old, new = (partial(gg.runners, cluster.coordinators[host], "g") for host in "ab")
+    assert (len(old(12)), old(16), new(16)) == (12, {}, {})
+    share.drain()
+    await trio.sleep(10)
+    assert (old(12), len(new(16))) == ({}, 16)
 
 
 @pytest.mark.long
