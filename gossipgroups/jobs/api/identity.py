@@ -1,4 +1,4 @@
-"""Tells apart the functions of jobs that have no key."""
+"""Tells apart the functions of jobs that have no key, or whose cluster has no name."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from types import CodeType, FunctionType, MethodType
 from typing import Any
 
 from gossipgroups.introspection import name_of
-from gossipgroups.jobs.rules.clashes import make_fingerprint
+from gossipgroups.jobs.rules.clashes import make_fingerprint, without_position
 from gossipgroups.jobs.runtime.calls import Identity
 
 
@@ -22,6 +22,12 @@ def identify(function: Callable[..., Any], keys: object) -> Identity:
     while issubclass(type(function), partial):
         function = function.func  # type: ignore[attr-defined]
     return Identity(name_of(function), _fingerprint_of(function), parts)
+
+
+def identify_program(function: Callable[..., Any]) -> Identity:
+    """Describe a job's function just enough to tell that another program has chosen the same key."""
+    identity = identify(function, None)
+    return Identity(identity.name, without_position(identity.fingerprint), ())
 
 
 def _parts_of(function: Any) -> Iterator[object]:

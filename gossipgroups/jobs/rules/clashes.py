@@ -1,5 +1,7 @@
 """Decides whose calls fail when different functions are offered as one job, because both omit the key.
 
+That also happens to unrelated programs that choose the same key, and both omit the cluster's name.
+
 Each such call publishes a *fingerprint* of its function. Fingerprints *clash* only if they prove that the
 functions differ, so that neither another way to start a program nor an edit of a function's body is refused.
 A claim without a fingerprint clashes with nothing.
@@ -27,6 +29,11 @@ def make_fingerprint(name: str, package: str, revision: str = "", position: str 
     if revision:
         fingerprint += _hash(revision, _REVISION) + _hash(position, _POSITION)
     return fingerprint
+
+
+def without_position(fingerprint: bytes) -> bytes:
+    """Return a fingerprint in which all lambdas of one module are alike."""
+    return fingerprint[: _PACKAGE.stop]
 
 
 def _hash(text: str, part: slice) -> bytes:

@@ -200,3 +200,32 @@ def test_cancelled_job_in_a_thread_may_be_replaced_at_once(own_runtime_directory
             job = gg.start_in_one(coordinator, "g", partial(work, generation))
             wait_until(lambda generation=generation: generation in generations, "the job runs")
             job.cancel()
+
+
+def remind(stop):
+    stop.wait()
+
+
+def invoice(stop):
+    stop.wait()
+
+
+@pytest.mark.parametrize(
+    ("cluster_name", "function", "is_stranger"),
+    [("default", invoice, True), ("default", remind, False), ("shop", invoice, False)],
+)
+def test_key_is_shared_with_another_function_only_in_a_named_cluster(cluster_name, function, is_stranger):
+    options = {"url": f"gossip:///{cluster_name}", "config": gg.Config.local()}
+    with gg.get_coordinator(member_id="a", seeds=[], **options) as first:
+        first.join_group("g", create=True).get()
+        gg.start_in_one(first, "g", remind, key="scheduler")
+        wait_until(lambda: gg.runners(first, "g", key="scheduler"))
+        with gg.get_coordinator(member_id="b", seeds=[str(first.node.address)], **options) as second:
+            second.join_group("g").get()
+            call = gg.start_in_one(second, "g", function, key="scheduler")
+            if is_stranger:
+                with pytest.raises(gg.InvalidValue, match="a cluster of its own"):
+                    call.get(30)
+            else:
+                first.leave_group("g").get()
+                wait_until(lambda: gg.runners(second, "g", key="scheduler") == {0: "b"})
