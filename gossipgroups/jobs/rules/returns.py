@@ -4,7 +4,9 @@ The owner *announces* the return: it keeps its claim, with `has_returned`, until
 it. Its own call ends only then, so that its process may exit at once. A waiting call ends when it sees a
 peer's claim show a new return.
 
-A later call runs the job again, because it may come from a new revision, whose migration must not be skipped.
+A call that began after the run runs the job again, because it may come from a new revision, whose migration
+must not be skipped.
+
 Loops that are out of step would then each run it. So an owner whose own calls come after even pauses
 *reserves* the job: it keeps that claim until its next call is overdue. The other loops wait, and return with
 its next run. Calls on demand have uneven pauses, and so rarely make anybody wait.
@@ -54,20 +56,39 @@ class Announcement:
 
 
 class ReturnWatch:
-    """Detects the returns that happen while this node's calls wait."""
+    """Detects the return of a run that began after one of this node's calls.
+
+    Clocks cannot tell that. But a run begins only when its claim has converged, so a call that comes later
+    finds the claim at its first look.
+    """
 
     def __init__(self) -> None:
-        self._first_seen: dict[NodeId, int | None] = {}
-        """For each peer, the return that it showed when first seen, for as long as it shows that one."""
+        self._has_looked = False
+        self._returns: dict[NodeId, int | None] = {}
+        """For each peer, the return that it shows and that has not ended the call, if any."""
+        self._earlier_runs: set[NodeId] = set()
+        """The peers whose present run may have begun before the call."""
 
     def sees_return(self, others: Collection[Participant]) -> bool:
-        """Read the current claims, and return whether one announces a return that the calls waited for."""
-        shown = {one.node_id: one.claim.last_return if one.claim.has_returned else None for one in others}
-        self._first_seen = {
-            node_id: value if self._first_seen.get(node_id, value) == value else None
-            for node_id, value in shown.items()
-        }
-        return shown != self._first_seen
+        """Read the current claims, and return whether one announces a return that the call waited for."""
+        before, earlier_runs = self._returns, self._earlier_runs
+        self._returns, self._earlier_runs = {}, set()
+        for node_id, _, claim, _ in others:
+            shown = claim.last_return if claim.has_returned else None
+            if node_id not in before:
+                # A peer that appears later may only be slow to show up, as after a partition.
+                is_earlier = claim.running if self._has_looked else claim.claimed
+            elif node_id in earlier_runs:
+                is_earlier = claim.claimed
+            elif shown not in (None, before[node_id]):
+                return True
+            else:
+                is_earlier = 0
+            self._returns[node_id] = shown
+            if is_earlier and shown is None:
+                self._earlier_runs.add(node_id)
+        self._has_looked = True
+        return False
 
 
 class Pauses:

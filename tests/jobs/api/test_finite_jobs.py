@@ -164,3 +164,27 @@ async def test_second_call_of_a_process_replaces_the_first(cluster, autojump_clo
     await cluster.start("a", lambda one: cluster.gather([partial(first, one), partial(second, one)]), wait=30)
     assert (cluster.shares(), cluster.overlaps) == ({"a": 1}, 0)
     assert len(cluster.starts) + len(failures) == 2
+
+
+async def test_calls_that_begin_during_a_run_share_one_more_run(cluster, autojump_clock):
+    migration = Migration(cluster, 10)
+    await cluster.start("a", migration.call, wait=8)
+    await migration.start("bc")
+    assert migration.runs == ["a"]
+    await trio.sleep(25)
+    _, second = migration.runs
+    assert migration.results == {"a": "a", "b": None, "c": None} | {second: second}
+
+
+async def test_call_that_begins_during_a_run_in_its_own_process_runs_the_job_again(cluster, autojump_clock):
+    async def call_later(coordinator):
+        while not migration.runs:
+            await cluster.sleep(1)
+        await migration.call(coordinator)
+
+    def body(coordinator):
+        return cluster.gather([partial(call, coordinator) for call in (migration.call, call_later)])
+
+    migration = Migration(cluster, 5)
+    await cluster.start("a", body, wait=25)
+    assert migration.runs == ["a", "a"]

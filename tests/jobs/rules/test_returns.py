@@ -37,8 +37,22 @@ def seen(*views):
     return [watch.sees_return(view) for view in views]
 
 
-def test_return_of_a_peer_that_was_seen_before_ends_the_wait():
-    assert seen([RUNNING, WAITING], [RETURNED, WAITING], [RETURNED]) == [False, True, True]
+IDLE, CLAIMING = peer(SINGLE), peer(SINGLE, waiting=1)
+
+
+@pytest.mark.parametrize("before", [[[IDLE]], [[IDLE], [RUNNING]], [[], [CLAIMING], [RUNNING]]])
+def test_return_of_a_run_that_began_after_the_call_ends_the_wait(before):
+    assert seen(*before, [RETURNED, WAITING]) == [False] * len(before) + [True]
+
+
+@pytest.mark.parametrize("before", [[[RUNNING]], [[CLAIMING], [RUNNING]], [[], [RUNNING]]])
+def test_return_of_a_run_that_may_be_older_than_the_call_does_not_count_but_the_next_one_does(before):
+    views = *before, [RETURNED], [RETURNED], [RUNNING], [RETURNED]
+    assert seen(*views) == [False] * (len(views) - 1) + [True]
+
+
+def test_retry_of_an_older_run_counts():
+    assert seen([RUNNING], [IDLE], [RUNNING], [RETURNED]) == [False, False, False, True]
 
 
 def test_return_from_before_the_call_does_not_count_but_the_next_one_does():
@@ -51,7 +65,7 @@ def test_owner_that_vanishes_has_not_returned():
 
 def test_second_return_counts_although_the_run_between_was_never_seen():
     first, second = (peer(SINGLE, running=1, has_returned=True, last_return=version) for version in (3, 5))
-    assert seen([first], [first], [second], [second]) == [False, False, True, True]
+    assert seen([first], [first], [second]) == [False, False, True]
 
 
 def reservation_after(*seconds):
