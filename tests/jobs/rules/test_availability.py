@@ -58,11 +58,6 @@ def test_bounds_hold(name):
 
 
 @pytest.mark.stored_output
-@pytest.mark.xfail(
-    reason="the idle bound omits the backoff: a shard waits out 16 s of it on one member, "
-    "because the others, which could start it sooner, have a penalty too and already hold their shares",
-    raises=AssertionError,
-)
 def test_idle_bound_holds_after_all_members_have_raised():
     faults = tuple(Fault("raise", host, down=25) for host in "abc")
     case = Case(jobs=(Work("0", 12),), faults=faults, limits=dict.fromkeys("abc", 6), seed=3)

@@ -1,0 +1,53 @@
+"""What happens to shards while they raise everywhere, and afterwards."""
+
+from functools import partial
+
+import pytest
+import trio
+
+import gossipgroups as gg
+from tests.jobs.api.simulated_cluster import HOSTS
+
+
+class Database:
+    """Work that needs a database, which some hosts or some parts of the work cannot use."""
+
+    def __init__(self, cluster, time_to_fail=0.05):
+        self.down_for, self.attempts = set(), 0
+        self._cluster, self._time_to_fail = cluster, time_to_fail
+
+    async def use(self, host, part):
+        self.attempts += 1
+        await self._cluster.sleep(self._time_to_fail if {host, part} & self.down_for else 0.05)
+        hosts = self._cluster.running.setdefault(part, [])
+        if not {host, part} & self.down_for:
+            hosts.append(host)
+            self._cluster.starts.append(part)
+            try:
+                while not {host, part} & self.down_for:
+                    await self._cluster.sleep(1)
+            finally:
+                hosts.remove(host)
+        raise ConnectionError("the database is down")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("seconds", "time_to_fail"), [(20, 0.05), (100, 0.05), (100, 2)])
+async def test_shards_stay_spread_and_resume_together(cluster, autojump_clock, seconds, time_to_fail):
+    def consume(coordinator):
+        return gg.run_shards(coordinator, "g", 24, partial(database.use, coordinator.member_id))
+
+    database = Database(cluster, time_to_fail)
+    for host in HOSTS:
+        await cluster.start(host, consume, wait=4)
+    database.down_for, database.attempts = set(HOSTS), 0
+    await trio.sleep(seconds)
+    assert database.attempts < 24 * 20
+    database.down_for, totals = set(), []
+    for _ in range(320):
+        await trio.sleep(0.25)
+        assert max(cluster.shares().values(), default=0) <= 16
+        totals.append(cluster.shares().total())
+    first = next(index for index, total in enumerate(totals) if total)
+    assert totals.index(24) - first < 4 * 12
+    assert cluster.shares() == dict.fromkeys(HOSTS, 8)
