@@ -14,9 +14,12 @@ groups:
       - record: instance:gossipgroups_live_nodes:sum
         expr: sum by (job, instance, worker) (gossipgroups_nodes{status=~"alive|suspect"})
 
-      # A job that has returned is not idle. A job whose callers have all gone is unknown: see docs/monitoring.md.
+      # A job that has returned is not idle.
       - record: instance:gossipgroups_idle_shards:sum
         expr: sum by (job, instance, worker) (gossipgroups_shards{state=~"unowned|waiting|stopping|busy"})
+
+      - record: group:gossipgroups_jobs:max
+        expr: max by (job, group) (gossipgroups_group_jobs)
 
       # The nodes that have run for three minutes. A reset of the counter is a restart under the same label.
       - record: instance:gossipgroups_established:info
@@ -186,6 +189,48 @@ groups:
         annotations:
           summary: Jobs in {{ $labels.job }} keep raising exceptions
           description: Run 'gossipgroups jobs' to see where they raised, and see those members' logs for the tracebacks.
+
+      # A few bad keys fire only the previous alert.
+      - alert: GossipgroupsKeysDown
+        expr: |
+          max by (job, group) (
+            sum by (job, instance, worker, group) (gossipgroups_group_named_keys{state=~"failing|idle"})
+              > sum by (job, instance, worker, group) (gossipgroups_group_named_keys{state="running"})
+          )
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} named key(s) of group {{ $labels.group }} in {{ $labels.job }} raise or run nowhere, which is most"
+          description: Run 'gossipgroups jobs' to see where, and add --named-key for one key's error.
+
+      # Remove this rule if your shards or keys are meant to finish.
+      - alert: GossipgroupsWorkEnded
+        expr: |
+          max by (job, group) (
+            gossipgroups_group_named_keys{state="ended"} > 0 or gossipgroups_group_shards{state="ended"} > 0
+          )
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} shard(s) or key(s) of group {{ $labels.group }} in {{ $labels.job }} have returned"
+          description: They run again only if they move. If they should go on, make the function loop or raise.
+
+      # The jobs that have had callers for half an hour, which leaves out most finite ones.
+      - record: group:gossipgroups_lasting_jobs:min30m
+        expr: |
+          min_over_time(group:gossipgroups_jobs:max[30m]) and group:gossipgroups_jobs:max offset 30m
+
+      # The cluster forgets a job without callers. This fires for a day, also if the job was removed on purpose.
+      - alert: GossipgroupsJobGone
+        expr: |
+          max_over_time(group:gossipgroups_lasting_jobs:min30m[1d]) > 0
+            unless group:gossipgroups_jobs:max >= max_over_time(group:gossipgroups_lasting_jobs:min30m[1d])
+            and on (job) gossipgroups_reachable
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A job of group {{ $labels.group }} in {{ $labels.job }} has lost all its callers
+          description: Run 'gossipgroups jobs' to see which is missing. Its calls were cancelled, returned or raised in every process.
 
       - alert: GossipgroupsJobOverlapped
         expr: sum by (job) (increase(gossipgroups_job_overlaps_total[10m])) > 0

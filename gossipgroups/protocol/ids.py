@@ -22,6 +22,9 @@ MAX_NAME = 255
 """Maximum UTF-8 bytes in a group id, member id or node name, so that a register fits in one datagram."""
 CLAIM_GROUPS = tuple(f"gossipgroups.claims/{digit:x}" for digit in range(16))
 """Hidden groups that store the claims of all jobs. Using several limits the cost of one change."""
+STATUS_GROUP = CLAIM_GROUPS[0]
+STATUS_PREFIX = "status-"
+"""Begins the member ids in that group of the records which only tell how a node's work is going."""
 
 
 class Random(Protocol):
@@ -76,6 +79,11 @@ def unpack_address(packed: bytes) -> Address:
     if len(packed) not in (6, 18):
         raise InvalidValue(f"a packed address must be 6 or 18 bytes, got {len(packed)}")
     return Address(ipaddress.ip_address(packed[:-2]).compressed, int.from_bytes(packed[-2:], "big"))
+
+
+def status_name(subject: str, node_id: NodeId) -> str:
+    """Return the member id of a node's record in the `STATUS_GROUP`."""
+    return f"{STATUS_PREFIX}{subject}/{node_id.hex()}"
 
 
 def encode_name(name: str) -> bytes:

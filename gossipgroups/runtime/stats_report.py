@@ -13,12 +13,12 @@ from gossipgroups.runtime.handle import NodeHandle
 
 def report_stats(handle: NodeHandle) -> dict[str, Any]:
     """Return a node's counters and current counts. Any thread may call this, except the gossip loop."""
-    from gossipgroups.jobs.rules.listing import count_shards  # noqa: PLC0415 - a higher layer
+    from gossipgroups.jobs.rules.listing import count_work  # noqa: PLC0415 - a higher layer
 
     stats, snapshot = handle.stats, handle.snapshot
     counts = tuple(stats.convergence.counts)  # the gossip thread may change them
     votes = stats.votes
-    shards, local_shards = count_shards(snapshot.claims, snapshot.views, snapshot.busy, handle.node_id)
+    work = count_work(snapshot.claims, snapshot.views, snapshot.busy, handle.node_id)
     return {
         "received": stats.received,
         "received_bytes": stats.received_bytes,
@@ -51,8 +51,7 @@ def report_stats(handle: NodeHandle) -> dict[str, Any]:
         "nodes": snapshot.count_nodes(),
         "busy_nodes": len(snapshot.busy),
         "members": snapshot.views.sizes(),
-        "shards": shards,
-        "local_shards": local_shards,
+        **work._asdict(),
         "jobs_waiting": votes.is_waiting,
         "voting_hosts": {"reached": votes.reached, "silent": votes.voters - votes.reached},
         "absent_nodes": [{"name": name, "host": host} for name, host in votes.absent],

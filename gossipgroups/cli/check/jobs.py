@@ -1,14 +1,21 @@
-"""Diagnoses jobs that wait, and settings under which they would wait or run twice. Performs no I/O."""
+"""Diagnoses jobs that wait or fail, and settings that would make them wait or run twice. Performs no I/O."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
 
-from gossipgroups.cli.check.findings import Cause, Finding, error, note
+from gossipgroups.cli.check.findings import Cause, Finding, Level, error, note
 from gossipgroups.cli.query.votes import Witness
 from gossipgroups.errors import name_list
+from gossipgroups.formatting.rows import Fields
+from gossipgroups.formatting.text import printable
 from gossipgroups.formatting.waits import TWO_HOSTS_ADVICE, choose_waiting, describe_wait
+from gossipgroups.jobs.rows import job_rows
+from gossipgroups.jobs.text import MAX_NAMES, name_of, summarise
+from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.settings.parsing import format_field
+
+MAX_JOB_FINDINGS = 10
 
 
 def diagnose_jobs(witnesses: Collection[Witness]) -> Iterator[Finding]:
@@ -19,6 +26,32 @@ def diagnose_jobs(witnesses: Collection[Witness]) -> Iterator[Finding]:
     elif any(one.votes.voters == 2 and one.votes.doubt_timeout is None for one in workers):
         yield note(Cause.JOBS, f"the jobs have only two voting hosts. {TWO_HOSTS_ADVICE}")
     yield from _diagnose_doubt_timeouts(workers)
+
+
+def diagnose_work(snapshot: Snapshot) -> Iterator[Finding]:
+    """Yield findings about work that is not being done. A shard that merely moves is none."""
+    _, rows = job_rows(snapshot)
+    findings = [finding for row in rows if (finding := _diagnose_job(row)) is not None]
+    yield from sorted(findings, key=lambda finding: finding.level is not Level.WRONG)[:MAX_JOB_FINDINGS]
+
+
+def _diagnose_job(row: Fields) -> Finding | None:
+    troubled = [one for one in row["members"] if one["failed"] or one["slow"] or one["unfilled"]]
+    if not (troubled or row["ended"] or row["problem"]):
+        return None
+    job, keys = summarise(row), row["named_keys"]
+    is_down = keys["failing"] > keys["running"] if keys else bool(troubled) and _is_mostly_idle(row)
+    causes = [*job["warnings"], *map(name_of, troubled[:MAX_NAMES])]
+    name = f"job {row['key']!r}" if row["key"] else "the job"
+    text = (
+        f"{name} of group {row['group_id']!r}: {job['state']}; {'; '.join(causes)}. See 'gossipgroups jobs'"
+    )
+    return (error if is_down else note)(Cause.JOBS, printable(text))
+
+
+def _is_mostly_idle(row: Fields) -> bool:
+    idle: int = sum(last - first + 1 for first, last in row["not_running"])
+    return 2 * idle > (row["shards"] or 1)
 
 
 def _diagnose_doubt_timeouts(workers: Iterable[Witness]) -> Iterator[Finding]:

@@ -9,13 +9,16 @@ from gossipgroups.errors import describe_outdated
 from gossipgroups.jobs.rules.claimant import Claimant
 from gossipgroups.jobs.rules.fencing import TOKENS_PER_SECOND
 from gossipgroups.jobs.rules.job import Job
-from gossipgroups.jobs.rules.record import Participant, Shards, union
+from gossipgroups.jobs.rules.record import SLOW, UNFILLED, Participant, Shards, union
+from gossipgroups.jobs.rules.report import DISPUTED_LIST
 from gossipgroups.jobs.rules.returns import Returns
 from gossipgroups.jobs.runtime.calls import Grant
 from gossipgroups.jobs.runtime.eligibility import Eligibility
 from gossipgroups.jobs.runtime.job_log import Obstacle
 from gossipgroups.protocol.versions import OLDEST_RELEASE
 
+FILL_TIME = 60.0
+"""Seconds that a program may take to load its list of keys without a warning."""
 MAX_CLOCK_LAG = 60.0
 """Seconds by which the job's fencing tokens may be ahead of this node's wall clock without a warning."""
 
@@ -24,7 +27,7 @@ class Application(NamedTuple):
     """The state of the job's calls and runs in this process."""
 
     has_calls: bool
-    stands_back: bool
+    has_disputed_list: bool
     loaded: Shards
     ending: Shards
     """Shards whose grant was revoked and has not been released."""
@@ -57,11 +60,19 @@ class Obstacles:
             yield Obstacle(blockage, claim.waiting)
         elif application.has_calls and self._job.shards is None and not claim.running:
             yield from self._why_waiting(others)
-        if application.stands_back and application.has_calls:
+        if claim.penalty_cause == SLOW and application.has_calls:
             yield Obstacle(
                 "this process was repeatedly too slow to start it, so other members go first until it stays "
                 "responsive; look for blocking calls, or a lack of CPU time"
             )
+        if claim.penalty_cause == UNFILLED:
+            text = (
+                "its KeySet was never filled, so other members go first and a Share is not ready; call "
+                "replace, even with an empty list"
+            )
+            yield Obstacle(text, patience=min(application.warn_after, FILL_TIME))
+        if application.has_disputed_list:
+            yield Obstacle(DISPUTED_LIST)
         loading = claim.running & ~(application.loaded | ending)
         yield from self._why_rollouts_wait(others, loading, application.warn_after)
 

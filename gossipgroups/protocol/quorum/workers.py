@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from gossipgroups.protocol.groups.replica import Replica
-from gossipgroups.protocol.ids import CLAIM_GROUPS, NodeId
+from gossipgroups.protocol.ids import CLAIM_GROUPS, STATUS_PREFIX, NodeId
 from gossipgroups.protocol.quorum.absent import ANY_JOB, Tags, tags_of
 from gossipgroups.protocol.quorum.standing import ClaimRecords
 from gossipgroups.protocol.registers import MembershipRegister
@@ -76,7 +76,7 @@ class Workers:
         return {
             record.member.partition("/")[0]: record.capabilities
             for record in self._records_of(node_id)
-            if record.group in _CLAIM_GROUPS and record.capabilities is not None
+            if _is_claim(record) and record.capabilities is not None
         }
 
     def _is_in(self, group: str) -> bool:
@@ -86,13 +86,13 @@ class Workers:
 
     def _stays_worker(self, node_id: NodeId) -> bool:
         records = self._records_of(node_id)
-        return any(record.group in _CLAIM_GROUPS or self._makes_worker(record) for record in records)
+        return any(_is_claim(record) or self._makes_worker(record) for record in records)
 
     def _makes_worker(self, record: MembershipRegister) -> bool:
         if record.capabilities is None:
             return False
         if not self.groups:
-            return record.group in _CLAIM_GROUPS
+            return _is_claim(record)
         return record.group in self.groups and self._is_own_member(record)
 
     def _is_own_member(self, record: MembershipRegister) -> bool:
@@ -105,3 +105,7 @@ class Workers:
             record = self._replica.records[group][member]
             if record.capabilities is not None:
                 yield record
+
+
+def _is_claim(record: MembershipRegister) -> bool:
+    return record.group in _CLAIM_GROUPS and not record.member.startswith(STATUS_PREFIX)
