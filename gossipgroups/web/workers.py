@@ -10,12 +10,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 from gossipgroups.errors import GossipError
 from gossipgroups.formatting.rows import Fields
 from gossipgroups.process.logs import logger
-from gossipgroups.runtime.admin.client import query_each
+from gossipgroups.runtime.admin.client import REPLY_TIMEOUT, query_each
 from gossipgroups.runtime.admin.holders import lacks_listener
 from gossipgroups.runtime.admin.listeners import Listener, LocalAddress, find_entrances
 from gossipgroups.runtime.admin.server import list_own_sockets, list_served, worker_rows
@@ -28,6 +28,8 @@ MAX_ENTRANCES = 16
 """Limit on the listening sockets that a query names, because the local socket limits a query's size."""
 MAX_RETRIES = 2
 """An exiting worker drops the query that it has accepted, then the one in its backlog, and then refuses."""
+LOAD_QUERY_TIMEOUT = 0.5
+"""Seconds. Every probe of a healthy worker asks this, and Kubernetes waits for only one second."""
 OMISSION_REASONS = ("no reply", "not joined", "no socket")
 
 
@@ -140,10 +142,12 @@ class Workers:
         return hidden
 
 
-def is_another_serving(cluster: str, address: LocalAddress | None) -> bool:
-    """Return whether a connection to `address` may also reach a worker whose `Server` is ready.
+def is_any_other(
+    state: Literal["is_serving", "is_loading"], cluster: str, address: LocalAddress | None
+) -> bool:
+    """Return whether a connection to `address` may also reach a worker that is in this state.
 
-    A process that may be a worker and does not reply delays this by `REPLY_TIMEOUT`.
+    A process that may be a worker and does not reply delays this by up to `REPLY_TIMEOUT`.
     """
     if not (entrances := _select_entrances(address)):
         return False
@@ -152,9 +156,10 @@ def is_another_serving(cluster: str, address: LocalAddress | None) -> bool:
     outcomes = query_each(
         pids.keys() - list_own_sockets(),
         command,
+        LOAD_QUERY_TIMEOUT if state == "is_loading" else REPLY_TIMEOUT,
         is_needed=lambda path: not lacks_listener(pids[path], path, entrances.values()),
     )
-    return any(row["is_serving"] for rows in outcomes.values() if isinstance(rows, list) for row in rows)
+    return any(row.get(state) for rows in outcomes.values() if isinstance(rows, list) for row in rows)
 
 
 def _select_entrances(address: LocalAddress | None) -> dict[str, Listener]:

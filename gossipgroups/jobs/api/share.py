@@ -98,6 +98,9 @@ class Share:
         self._terms.drain = _parse_drain(wait, deadline).earliest(self._terms.drain)
         self._notify()
 
+    def _is_loading(self, offer: Offer) -> bool:
+        return not offer.is_ready and self._terms.drain is None
+
     def _notify(self) -> None:
         for notify in list(self._calls.values()):
             notify()
