@@ -11,6 +11,7 @@ __lazy_modules__ = [
     "gossipgroups.cli.check.command",
     "gossipgroups.cli.demo.run",
     "gossipgroups.cli.forget",
+    "gossipgroups.cli.named_key",
     "gossipgroups.cli.node.on_change",
     "gossipgroups.cli.node.run",
     "gossipgroups.cli.query.show",
@@ -31,6 +32,7 @@ from gossipgroups.cli.check.command import check as run_check
 from gossipgroups.cli.demo.run import run_demo
 from gossipgroups.cli.forget import forget as run_forget
 from gossipgroups.cli.keys import keygen, keys
+from gossipgroups.cli.named_key import show_named_key
 from gossipgroups.cli.node.on_change import Command, split_command
 from gossipgroups.cli.node.run import NodeSettings, run_node
 from gossipgroups.cli.options import (
@@ -325,17 +327,37 @@ def nodes(
 @gossipgroups.command()
 @click.option("--group", metavar="NAME", help="Show only the jobs of this group.")
 @click.option("--all", "show_all", is_flag=True, help="Do not abridge the table.")
+@click.option(
+    "--named-key",
+    metavar="KEY",
+    help="Show the owner, state, last error and next attempt of one key of run_keys. For this, the command "
+    "joins the cluster as a temporary node, like 'ask'.",
+)
 @ask_option
-@observer_options
+@click.argument("url", required=False)
+@shared_flags(observes=True, joins=True)
 @as_json_option
 def jobs(
-    *, group: str | None, show_all: bool, selector: str | None, connection: Connection, as_json: bool
+    *,
+    group: str | None,
+    show_all: bool,
+    named_key: str | None,
+    selector: str | None,
+    url: str | None,
+    as_json: bool,
+    **flags: Any,
 ) -> None:
     """Print which member runs each job and shard.
 
     Jobs that need attention, such as those that nobody runs, come first. If jobs wait for absent hosts, a
     line on standard error names those.
     """
+    if named_key is not None:
+        if selector is not None:
+            raise click.UsageError("--named-key asks the key's owner; remove --ask")
+        guest = read_guest_connection(url, flags)
+        run_async(lambda: show_named_key(named_key, group, guest, as_json))
+    connection = read_connection(url, flags, observes=True)
     with reported_errors():
         show_jobs(connection, selector, group, show_all=show_all, as_json=as_json)
 

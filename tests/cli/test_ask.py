@@ -82,7 +82,7 @@ def test_failed_handler_refers_to_the_log(members):
 
 
 def test_named_cluster_does_not_wait_for_hung_local_processes(members, monkeypatch):
-    monkeypatch.setattr("gossipgroups.cli.ask.find_nodes", lambda: pytest.fail("queried the local sockets"))
+    monkeypatch.setattr("gossipgroups.cli.guest.find_nodes", lambda: pytest.fail("queried the local sockets"))
     result = ask("workers", "echo", "--cluster", "blue", "--json", "--", "-1")
     assert [row["value"] for row in json.loads(result.stdout)] == [-1, -1]
 
