@@ -232,6 +232,14 @@ groups:
           summary: A job of group {{ $labels.group }} in {{ $labels.job }} has lost all its callers
           description: Run 'gossipgroups jobs' to see which is missing. Its calls were cancelled, returned or raised in every process.
 
+      - alert: GossipgroupsCordonForgotten
+        expr: max by (job, kind, name) (gossipgroups_cordon)
+        for: 12h
+        labels: {severity: warning}
+        annotations:
+          summary: The {{ $labels.kind }} {{ $labels.name }} in {{ $labels.job }} has been cordoned for 12 hours
+          description: It takes no jobs or calls. When its maintenance is over, or if it has gone, run 'gossipgroups uncordon'.
+
       - alert: GossipgroupsJobOverlapped
         expr: sum by (job) (increase(gossipgroups_job_overlaps_total[10m])) > 0
         labels: {severity: warning}

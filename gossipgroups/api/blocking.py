@@ -18,6 +18,7 @@ from gossipgroups.api.arguments import Name, Recipients, check_group, settings_o
 from gossipgroups.api.asyncio_bridge import pause_until, wakeup_after
 from gossipgroups.api.callables import check_signature
 from gossipgroups.api.callbacks.dispatcher import Dispatcher
+from gossipgroups.api.cordons import set_cordon
 from gossipgroups.api.handlers import run_queued
 from gossipgroups.api.lifecycle import Lifecycle
 from gossipgroups.api.membership import Membership
@@ -227,6 +228,31 @@ class BlockingCoordinator(Lifecycle):
         """
         self._check_started()
         return Request(self._delete(group_id).converged)
+
+    def cordon(self, member_id: Name | None = None, *, host: str | None = None) -> Request[bool]:
+        """Take a process or a host out of service, without stopping anything.
+
+        A cordoned process stays a member and a voter. It hands over its jobs, gets only the calls that name
+        it, and fails `/ready`. The cordon also applies to processes that start later, and lasts until
+        `uncordon`, or until no node is left. The guide is docs/deployment.md#taking-a-host-out-of-service.
+
+        The result says whether the change converged in time, as for `join_group`. Unlike the command, this
+        does not wait for the handover, so a job or a request may call it for its own process.
+
+        Args:
+            member_id: That of the process's coordinator. The default is this one.
+            host: Instead, the IP address that a host's nodes advertise, such as `node.address.host`.
+        """
+        self._check_started()
+        return Request(set_cordon(self._handle, member_id, host, is_set=True))
+
+    def uncordon(self, member_id: Name | None = None, *, host: str | None = None) -> Request[bool]:
+        """Lift the cordon that `cordon` has set for this `member_id` or `host`, if any.
+
+        A process stays cordoned while either its id or its host is. `stats()["cordons"]` lists both kinds.
+        """
+        self._check_started()
+        return Request(set_cordon(self._handle, member_id, host, is_set=False))
 
     def join_group(
         self,

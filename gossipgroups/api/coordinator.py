@@ -19,6 +19,7 @@ from gossipgroups.api import handlers
 from gossipgroups.api.arguments import Keys, Name, Recipients, check_group, settings_of
 from gossipgroups.api.base import CoordinatorBase, publish
 from gossipgroups.api.callbacks.in_trio import serve_in_trio
+from gossipgroups.api.cordons import set_cordon
 from gossipgroups.api.exit import stop_at_exit
 from gossipgroups.api.membership import Membership
 from gossipgroups.api.node_task import start_node_task
@@ -80,6 +81,14 @@ class Coordinator(CoordinatorBase):
     async def delete_group(self, group_id: Name, *, wait: bool = True) -> bool:
         """Delete an empty group. Raises `GroupNotCreated`, `GroupNotEmpty`."""
         return await self._delete(group_id).wait(until_converged=wait)
+
+    async def cordon(self, member_id: Name | None = None, *, host: str | None = None) -> bool:
+        """Take a process, by default this one, or a host out of service. See `BlockingCoordinator.cordon`."""
+        return await wait_for(set_cordon(self._handle, member_id, host, is_set=True))
+
+    async def uncordon(self, member_id: Name | None = None, *, host: str | None = None) -> bool:
+        """Lift the cordon that `cordon` has set for this `member_id` or `host`, if any."""
+        return await wait_for(set_cordon(self._handle, member_id, host, is_set=False))
 
     async def join_group(
         self,

@@ -9,6 +9,7 @@ from __future__ import annotations
 __lazy_modules__ = [
     "gossipgroups.cli.ask",
     "gossipgroups.cli.check.command",
+    "gossipgroups.cli.cordon",
     "gossipgroups.cli.demo.run",
     "gossipgroups.cli.forget",
     "gossipgroups.cli.named_key",
@@ -29,6 +30,8 @@ import click
 from gossipgroups import __version__
 from gossipgroups.cli.ask import Query, run_ask
 from gossipgroups.cli.check.command import check as run_check
+from gossipgroups.cli.cordon import cordon as run_cordon
+from gossipgroups.cli.cordon import uncordon as run_uncordon
 from gossipgroups.cli.demo.run import run_demo
 from gossipgroups.cli.forget import forget as run_forget
 from gossipgroups.cli.keys import keygen, keys
@@ -93,6 +96,7 @@ def gossipgroups() -> None:
                             gossipgroups jobs
     Query the members:      gossipgroups ask workers load
     Diagnose problems:      gossipgroups check
+    Maintain a host:        gossipgroups cordon 192.0.2.8
     End a wait of jobs:     gossipgroups forget 192.0.2.8
     Predict performance:    gossipgroups plan --nodes 500 --loss 1%
     Simulate an outage:     gossipgroups simulate --nodes 12 --shards 64 --cut 4:60s
@@ -380,12 +384,57 @@ def forget(*, names: tuple[str, ...], selector: str | None, **flags: Any) -> Non
       gossipgroups forget worker-2
       gossipgroups forget 192.0.2.8 192.0.2.9 --seeds 192.0.2.7 --keys cluster.keys
     """  # noqa: D301  (click needs the literal \b)
-    urls = [name for name in names if name.lower().startswith("gossip://")]
-    nodes = [name for name in names if name not in urls]
-    if len(urls) > 1 or not nodes:
-        raise click.UsageError("specify at least one node or host to forget, and at most one URL")
-    connection = read_connection(urls[0] if urls else None, flags, observes=True)
+    nodes, url = _split_url(names, "forget")
+    connection = read_connection(url, flags, observes=True)
     run_async(lambda: run_forget(nodes, connection, selector))
+
+
+@gossipgroups.command()
+@click.argument("names", metavar="NAME... [URL]", nargs=-1, required=True)
+@click.option("--timeout", default="5m", metavar="DURATION", help="How long to wait. Default: 5m.")
+@shared_flags(observes=True, joins=True)
+def cordon(*, names: tuple[str, ...], timeout: str, **flags: Any) -> None:
+    """Take hosts or processes out of service, and wait until their work has ended.
+
+    NAME is a host's name or address, or a process's member id. Its processes keep running, and stay members
+    and voters. They hand over their jobs, finish their calls, get only the calls that name them, and fail
+    /ready. That includes the processes that start there later, until 'gossipgroups uncordon'.
+
+    The command joins the cluster as a temporary node, so it needs the cluster's keys and preset. The exit
+    status is 1 if a NAME is unknown, in which case nothing is cordoned, or if the wait times out.
+
+    \b
+    Examples:
+      gossipgroups cordon 192.0.2.8
+      gossipgroups cordon worker-2 --timeout 30m
+    """  # noqa: D301  (click needs the literal \b)
+    targets, url = _split_url(names, "cordon")
+    connection = read_guest_connection(url, flags)
+    with usage_errors():
+        seconds = parse_timeout(timeout, "--timeout")
+    run_async(lambda: run_cordon(targets, connection, seconds))
+
+
+@gossipgroups.command()
+@click.argument("names", metavar="NAME... [URL]", nargs=-1, required=True)
+@shared_flags(observes=True, joins=True)
+def uncordon(*, names: tuple[str, ...], **flags: Any) -> None:
+    """Put cordoned hosts or processes back into service.
+
+    NAME is as for 'gossipgroups cordon', and 'gossipgroups check' lists the cordons. The exit status is 1 if
+    a NAME has no cordon, in which case none is lifted.
+    """
+    targets, url = _split_url(names, "uncordon")
+    connection = read_guest_connection(url, flags)
+    run_async(lambda: run_uncordon(targets, connection))
+
+
+def _split_url(arguments: tuple[str, ...], action: str) -> tuple[list[str], str | None]:
+    urls = [argument for argument in arguments if argument.lower().startswith("gossip://")]
+    names = [argument for argument in arguments if argument not in urls]
+    if len(urls) > 1 or not names:
+        raise click.UsageError(f"specify at least one node or host to {action}, and at most one URL")
+    return names, urls[0] if urls else None
 
 
 @gossipgroups.command()

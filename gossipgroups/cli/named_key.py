@@ -61,7 +61,7 @@ async def _read_row(node: Coordinator, job: ListedJob, name: str) -> Fields:
 
 
 def _cells(row: Fields) -> tuple[str, ...]:
-    state = _DETAILS.get(row["state"], row["state"]) + (f" ({row['problem']})" if row["problem"] else "")
+    state = (_DETAILS.get(row["state"]) or row["state"]) + (f" ({row['problem']})" if row["problem"] else "")
     wait = row["retry_seconds"]
     attempt = "" if wait is None else f"in {wait:.0f} s" if wait else "under way"
     error = f"{row['error']} ({row['error_seconds']:.0f} s ago)" if row["error"] else ""

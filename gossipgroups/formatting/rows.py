@@ -44,10 +44,11 @@ def member_row(snapshot: Snapshot, group: str, member: str) -> Fields:
         "address": str(info.address),
         "status": str(snapshot.registers[info.node_id].status),
         "busy": info.node_id in snapshot.busy,
+        "cordoned": snapshot.is_cordoned(info.node_id),
     }
 
 
-def node_row(node: NodeInfo) -> Fields:
+def node_row(snapshot: Snapshot, node: NodeInfo) -> Fields:
     """Return the row for a node."""
     return {
         "node_id": node.node_id.hex(),
@@ -58,6 +59,7 @@ def node_row(node: NodeInfo) -> Fields:
         "key_ids": list(node.key_ids),
         "live": node.status.live,
         "busy": node.busy,
+        "cordoned": node.status.live and snapshot.is_cordoned(node.node_id),
     }
 
 
@@ -74,7 +76,7 @@ def node_rows(snapshot: Snapshot, sightings: Sightings | None = None) -> Iterato
     for node in snapshot.nodes():
         round_trip = seen.round_trips.get(node.node_id)
         yield {
-            **node_row(node),
+            **node_row(snapshot, node),
             "status_seconds": since(seen.changed_at, node.node_id),
             "heard_seconds": since(seen.last_seen_at, node.node_id),
             "round_trip_seconds": None if round_trip is None else round(round_trip, 6),

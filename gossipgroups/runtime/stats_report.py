@@ -7,6 +7,7 @@ from itertools import accumulate
 from typing import Any
 
 from gossipgroups.process import log_queue
+from gossipgroups.protocol.cordons import target_of
 from gossipgroups.protocol.stats import CONVERGENCE_BOUNDS
 from gossipgroups.runtime.handle import NodeHandle
 
@@ -56,5 +57,8 @@ def report_stats(handle: NodeHandle) -> dict[str, Any]:
         "voting_hosts": {"reached": votes.reached, "silent": votes.voters - votes.reached},
         "absent_nodes": [{"name": name, "host": host} for name, host in votes.absent],
         "silent_seeds": list(votes.silent_seeds),
+        "cordons": [
+            dict(zip(("kind", "name"), target_of(one), strict=True)) for one in sorted(snapshot.cordons)
+        ],
         "calls": handle.call_counts.report(),
     }

@@ -70,9 +70,9 @@
     return make("time", timeOf(date), { datetime: date.toISOString() });
   };
 
-  const statusOf = ({ status, busy, departed_at }) => {
+  const statusOf = ({ status, busy, cordoned, departed_at }) => {
     if (status === "alive") return [];
-    const label = make("span", busy ? "busy" : status, { class: "status" });
+    const label = make("span", (busy ? "busy" : status) + (cordoned ? ", cordoned" : ""), { class: "status" });
     if (departed_at) label.append(status === "dead" ? " since " : " at ", clock(departed_at));
     return [label];
   };

@@ -196,6 +196,7 @@ class Roster:
         previous, self._snapshot = self._snapshot, snapshot
         old_view, view = previous.views.get(group), snapshot.views.get(group)
         have_nodes_changed = snapshot.registers is not previous.registers or snapshot.busy != previous.busy
+        have_nodes_changed |= snapshot.cordons is not previous.cordons
         if snapshot.claims is not previous.claims:
             for known in self._members:
                 known.set_blocked(is_blocked(snapshot, known.node_id))
@@ -240,5 +241,6 @@ class Roster:
         member.set_capabilities(capabilities)
         member.is_suspected = node.status is Status.SUSPECT
         member.is_busy = node.node_id in self._snapshot.busy
+        member.is_cordoned = self._snapshot.is_cordoned(node.node_id)
         member.set_blocked(is_blocked(self._snapshot, node.node_id))
         return member

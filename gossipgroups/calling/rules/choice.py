@@ -1,8 +1,8 @@
 """Chooses a member for each call. Sans-I/O; the caller supplies the time in seconds, and the randomness.
 
-A member is suitable if the call's `where` accepts it, and it is neither busy nor draining. `choose` narrows
-the suitable members to the most trusted ones, and takes the owner of the call's key, or else a lightly loaded
-member.
+A member is suitable if the call's `where` accepts it, and it is not busy, draining or cordoned. `choose`
+narrows the suitable members to the most trusted ones, and takes the owner of the call's key, or else a
+lightly loaded member.
 """
 
 from __future__ import annotations
@@ -51,6 +51,7 @@ class Member:
     is_blocked: bool = False
     """Whether its node reports that the application's event loop is blocked."""
     is_draining: bool = False
+    is_cordoned: bool = False
     is_unreachable: bool = False
     """Whether the latest connection that `Clients` tried could not be opened, apart from shortages."""
     health: Health = field(default_factory=Health)
@@ -135,7 +136,7 @@ def find_accepted(
 def find_suitable(members: Sequence[Member], where: Where | None) -> list[Member]:
     """Return the members that may get a call which names none. A busy member could not answer."""
     accepted, _ = find_accepted(members, where)
-    return [member for member in accepted if not member.is_busy and not member.is_draining]
+    return [member for member in accepted if not (member.is_busy or member.is_draining or member.is_cordoned)]
 
 
 def find_rivals(member: Member, members: Sequence[Member], where: Where | None) -> list[Health]:
@@ -153,15 +154,17 @@ def explain_absence(group: str, size: int, members: Sequence[Member], where: Whe
             "and the cluster with `gossipgroups members`"
         )
     accepted, error = find_accepted(members, where)
-    draining = sum(member.is_draining for member in accepted)
-    busy = sum(member.is_busy and not member.is_draining for member in accepted)
+    in_service = [member for member in accepted if not member.is_cordoned]
+    draining = sum(member.is_draining for member in in_service)
+    busy = sum(member.is_busy and not member.is_draining for member in in_service)
     raised = "" if error is None else f", which raised {describe_error(error)}"
     causes = [
         (size - len(members), "without a valid 'port' (publish one; update_capabilities replaces it)"),
         (len(members) - len(accepted), f"rejected by 'where'{raised} (compare it with their capabilities)"),
+        (len(accepted) - len(in_service), "cordoned (see `gossipgroups uncordon`)"),
         (busy, "busy (find what blocks the process)"),
         (draining, "stopping, and only finishing its conversations (start another)"),
-        (len(accepted) - busy - draining, "without an open connection (see the warnings in the log)"),
+        (len(in_service) - busy - draining, "without an open connection (see the warnings in the log)"),
     ]
     listed = ", ".join(f"{count} {cause}" for count, cause in causes if count)
     return f"no suitable member in group {group!r}: it has {size} member{'' if size == 1 else 's'}: {listed}"
@@ -192,7 +195,7 @@ def _shortlist(members: Sequence[Member], key: bytes | None, open_calls: int, no
 
 def _are_beyond_doubt(members: Sequence[Member], need: Need) -> bool:
     for member in members:
-        if member.is_busy or member.is_draining:
+        if member.is_busy or member.is_draining or member.is_cordoned:
             return False
         if member.is_suspected or member.is_blocked or member.health.pause > 0 or member in need.tried:
             return False

@@ -130,7 +130,7 @@ class OpenRequests:
 
     def list_work(self, among: Iterable[OpenRequest] | None = None) -> list[OpenRequest]:
         """Return the open requests that are no subscriptions, oldest first, or those in an earlier result."""
-        candidates = self._open if among is None else among
+        candidates = self._open.copy() if among is None else among  # the gossip loop calls this too
         return [request for request in candidates if request in self._open and not request.is_subscription]
 
     def list_finite_work(self, among: Iterable[OpenRequest] | None = None) -> list[OpenRequest]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from functools import partial
 
 from gossipgroups.api.arguments import Name
@@ -15,19 +15,26 @@ _SIGNAL = "signal"
 
 
 class Readiness:
-    """One server's say in the readiness of its coordinator."""
+    """One server's say in the readiness of its coordinator, and in when a cordon has taken effect."""
 
     def __init__(
-        self, coordinator: BlockingCoordinator, group: Name, is_stopping: Callable[[], bool]
+        self,
+        coordinator: BlockingCoordinator,
+        group: Name,
+        is_stopping: Callable[[], bool],
+        list_work: Callable[[], Collection[object]],
     ) -> None:
         self._coordinator, self._group, self._is_stopping = coordinator, group, is_stopping
+        self._list_work = list_work
+        self._listers: dict[object, Callable[[], Collection[object]]] = {}
         self._checks: dict[object, Callable[[], str | None]] = {}
         """Those of the coordinator's run. A proxy for the coordinator may be unbound by the server's end."""
 
     def begin(self) -> None:
         """Follow a server that has started. That start also shows that the process outlived any signal."""
         handle = latest_handle_of(self._coordinator)
-        self._checks = handle.readiness_checks
+        self._checks, self._listers = handle.readiness_checks, handle.request_listers
+        self._listers[self] = self._list_work
         self._checks[self] = partial(self._explain_unreadiness, handle)
         self._checks.pop(_SIGNAL, None)
 
@@ -37,6 +44,7 @@ class Readiness:
             reason = f"a signal has stopped the server of group {self._group!r}"
             self._checks[_SIGNAL] = lambda: reason
         self._checks.pop(self, None)
+        self._listers.pop(self, None)
 
     def _explain_unreadiness(self, handle: NodeHandle) -> str | None:
         if self._is_stopping():

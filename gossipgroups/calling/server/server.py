@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import signal
 import socket
-from collections.abc import AsyncIterator, Callable, Generator
+from collections.abc import AsyncIterator, Callable, Collection, Generator
 from contextlib import asynccontextmanager, contextmanager
 from functools import partial
 from itertools import count
@@ -153,7 +153,9 @@ class Server(uvicorn.Server):
         self._membership: asyncio.Task[None] | None = None
         self._refusing: NodeHandle | None = None
         """The run that takes no new work because a signal has stopped this server."""
-        self._readiness = Readiness(coordinator, group, lambda: self.should_exit or self._has_stop_begun)
+        self._readiness = Readiness(
+            coordinator, group, lambda: self.should_exit or self._has_stop_begun, self._list_work
+        )
         self._host_state: dict[str, Any] | None = None
         """The state of the lifespan that runs this server, if one does."""
         self._stream_guard = StreamGuard(self)
@@ -408,6 +410,9 @@ class Server(uvicorn.Server):
             self._sealed_port = SealedPort(context, self._group)
             wrap_protocols(self, partial(SealedConnection, self._sealed_port))
             add_middleware(self, CallersScheme)
+
+    def _list_work(self) -> Collection[object]:
+        return self._open_requests.list_work()
 
     def _wrap_app(self, app: App) -> App:
         if self.config.limit_concurrency is not None:

@@ -12,6 +12,7 @@ from gossipgroups.formatting.text import printable
 from gossipgroups.formatting.waits import TWO_HOSTS_ADVICE, choose_waiting, describe_wait
 from gossipgroups.jobs.rows import job_rows
 from gossipgroups.jobs.text import MAX_NAMES, name_of, summarise
+from gossipgroups.protocol.cordons import target_of
 from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.settings.parsing import format_field
 
@@ -30,6 +31,12 @@ def diagnose_jobs(witnesses: Collection[Witness]) -> Iterator[Finding]:
 
 def diagnose_work(snapshot: Snapshot) -> Iterator[Finding]:
     """Yield findings about work that is not being done. A shard that merely moves is none."""
+    if snapshot.cordons:
+        targets = name_list(tuple(sorted(name for _, name in map(target_of, snapshot.cordons))))
+        yield note(
+            Cause.JOBS,
+            f"cordoned, and so without jobs and calls: {targets}. 'gossipgroups uncordon' ends that",
+        )
     _, rows = job_rows(snapshot)
     findings = [finding for row in rows if (finding := _diagnose_job(row)) is not None]
     yield from sorted(findings, key=lambda finding: finding.level is not Level.WRONG)[:MAX_JOB_FINDINGS]
@@ -41,6 +48,7 @@ def _diagnose_job(row: Fields) -> Finding | None:
         return None
     job, keys = summarise(row), row["named_keys"]
     is_down = keys["failing"] > keys["running"] if keys else bool(troubled) and _is_mostly_idle(row)
+    is_down = is_down or all(one["cordoned"] for one in row["members"])
     causes = [*job["warnings"], *map(name_of, troubled[:MAX_NAMES])]
     name = f"job {row['key']!r}" if row["key"] else "the job"
     text = (

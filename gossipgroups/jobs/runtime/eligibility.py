@@ -17,6 +17,7 @@ class Eligibility(NamedTuple):
     """Whether it may run no job, because one of its leases has ended or it may not have met the cluster."""
     takes_work: bool = True
     """Whether its process accepts further jobs and shards."""
+    is_cordoned: bool = False
     outdated_nodes: tuple[str, ...] = ()
     """The live nodes whose claims it may misread. It hands over its jobs, and claims none beside them."""
     may_yield: bool = False

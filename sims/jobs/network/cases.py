@@ -109,7 +109,16 @@ class Cancel(Replayable):
     slots: str
 
 
-Step = Split | Cut | Reload | Loss | Stall | End | Start | Call | Cancel | Wait
+@dataclass(frozen=True, repr=False)
+class Cordon(Replayable):
+    """The process `by` cordons a host's address, or lifts that. It does nothing if it is down or old."""
+
+    host: str
+    by: str
+    is_set: bool = True
+
+
+Step = Split | Cut | Reload | Loss | Stall | End | Start | Call | Cancel | Cordon | Wait
 
 
 @dataclass(frozen=True, repr=False)
@@ -154,6 +163,12 @@ class NetworkCase(Case):
         configs = [self.config_of(host) for host in self.machines]
         slowest = max(configs, key=lambda config: config.probe_period)
         return slowest.but(drain_timeout=max(config.drain_timeout for config in configs))
+
+    @property
+    def ever_cordoned(self) -> set[str]:
+        """The hosts to which any step's cordon applies."""
+        hosts = (step.host for step in self.steps if isinstance(step, Cordon))
+        return {one for host in hosts for one in self.hosts_at_address_of(host)}
 
     def machine(self, host: str) -> Machine:
         return next((machine for machine in self.special if machine.host == host), Machine(host))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable
+from contextlib import suppress
 from dataclasses import asdict, dataclass, field, fields, replace
 from functools import partial
 from itertools import permutations
@@ -12,7 +13,8 @@ from typing import Any
 import trio
 from trio import current_time as now
 
-from gossipgroups import Address, Config
+from gossipgroups import Address, Config, CoordinatorClosed
+from gossipgroups.api.base import snapshot_of
 from gossipgroups.process.logs import error_hook
 from gossipgroups.testing.process import Process, current_process
 from sims.jobs.fleet.cases import SEEDS, Wait
@@ -20,6 +22,7 @@ from sims.jobs.network import bounds
 from sims.jobs.network.cases import (
     Call,
     Cancel,
+    Cordon,
     Cut,
     End,
     Loss,
@@ -76,6 +79,11 @@ class Peer(Member):
     @property
     def is_old(self) -> bool:
         return self.library is not CHECKOUT
+
+    @property
+    def is_cordoned(self) -> bool:
+        """Whether it knows of a cordon for itself."""
+        return not self.is_old and snapshot_of(self.coordinator).is_cordoned(self.coordinator.node.node_id)
 
     @property
     def first_call(self) -> float:
@@ -184,6 +192,8 @@ class NetworkCluster(Cluster):
 
     def _runs_once(self, work: Work, hosts: Collection[str]) -> bool:
         runs = [run for run in self._running(work) if run.host in hosts]
+        if any(peer.is_cordoned for peer in self._slots.values() if any(run.member is peer for run in runs)):
+            return False
         is_covered = sorted(run.shard for run in runs) == list(range(work.count))
         return is_covered and all(run.cancelled == inf for run in runs)
 
@@ -193,7 +203,9 @@ class NetworkCluster(Cluster):
         if case.promise == "replacement":
             return up
         voters = set(map(self.public_host, case.machines))
-        for host in sorted({peer.host for peer in self._slots.values() if peer.is_worker}):
+        for host in sorted(
+            {peer.host for peer in self._slots.values() if peer.is_worker} - case.ever_cordoned
+        ):
             side = up & self.links.side_of(host, now(), now())
             peers = [peer for peer in self._slots.values() if peer.host in side]
             # Without a seed, processes that have never met cannot find each other.
@@ -389,6 +401,15 @@ class NetworkCluster(Cluster):
                 await self._end_all([self._slots.pop(slot) for slot in slots], how)
             case Call(slots) | Cancel(slots):
                 self._set_calling(slots, is_calling=isinstance(step, Call))
+            case Cordon():
+                self._nursery.start_soon(self._cordon, step)
+
+    async def _cordon(self, step: Cordon) -> None:
+        peer = self._slots.get(step.by)
+        if peer is not None and peer.joined < inf and not peer.is_old:
+            with suppress(CoordinatorClosed):
+                change = peer.coordinator.cordon if step.is_set else peer.coordinator.uncordon
+                await change(host=self.public_host(step.host))
 
     def _set_calling(self, slots: str, *, is_calling: bool) -> None:
         for slot, peer in self._slots.items():

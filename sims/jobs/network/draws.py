@@ -8,7 +8,7 @@ from random import Random
 
 from sims.jobs.fleet.cases import SEEDS, Wait
 from sims.jobs.network import bounds
-from sims.jobs.network.cases import End, NetworkCase, Split, Start, Step
+from sims.jobs.network.cases import Cordon, End, NetworkCase, Split, Start, Step
 from sims.jobs.network.machines import draw_machines
 from sims.jobs.network.storms import NEW_HOSTS, Storm, draw_firewall, draw_sides, draw_stalls, workers_of
 from sims.jobs.plain import bounds as plain
@@ -45,7 +45,18 @@ def draw(seed: int, *, has_majority: bool = False) -> NetworkCase:
         case = replace(case, not_calling="".join(rng.sample(workers, rng.randint(1, len(workers)))))
     case = replace(case, steps=(_draw_quiet_time(rng, case), *Storm(rng, case, scenario).draw()))
     case = replace(case, last_sides=draw_sides(rng, case.machines) if rng.random() < 0.5 else ())
-    return draw_machines(rng, case)
+    case = draw_machines(rng, case)
+    return _add_cordons(rng, case) if rng.random() < 0.3 else case
+
+
+def _add_cordons(rng: Random, case: NetworkCase) -> NetworkCase:
+    """Any process sets and lifts cordons at any time. One worker is spared, so that progress is still due."""
+    spared = case.hosts_at_address_of(rng.choice(workers_of(case.hosts.lower())))
+    hosts, steps = [host for host in case.machines if host not in spared], list(case.steps)
+    for _ in range(rng.randint(1, 6) if hosts else 0):
+        step = Cordon(rng.choice(hosts), rng.choice(case.slots), is_set=rng.random() < 0.7)
+        steps.insert(rng.randint(1, len(steps)), step)
+    return replace(case, steps=tuple(steps))
 
 
 def _draw_cluster(rng: Random, seed: int, scenario: str) -> NetworkCase:

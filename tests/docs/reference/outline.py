@@ -30,7 +30,7 @@ PAGES = (
         {
             "Starting and stopping": "get_coordinator BlockingCoordinator .start .stop .wait_stopped Request",
             "Changing groups": ".join_group .leave_group .update_capabilities .create_group .delete_group "
-            ".membership Membership .settle .renew_lease",
+            ".membership Membership .settle .renew_lease .cordon .uncordon",
             "Reading": ".get_members .get_members_with_capabilities .get_member_capabilities "
             ".get_member_info .get_groups .nodes owner MemberInfo NodeInfo Address Status NodeId",
             "Watching": ".watch_group .watch_join_group .watch_leave_group .unwatch_group "
