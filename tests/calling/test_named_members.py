@@ -167,3 +167,21 @@ async def test_result_of_to_is_checked(world, result):
                 await post(client)
 
     await world.call(program)
+
+
+@simulated
+async def test_cordoned_member_gets_only_the_calls_that_name_it(world):
+    async def program(coordinator):
+        async with client_of(httpx, coordinator, timeout=5, to=named) as client:
+            assert [await post(client, name) for name in "ab"] == ["a", "b"]
+            await coordinator.cordon("a")
+            assert ({await post(client) for _ in range(20)}, await post(client, "a")) == ({"b"}, "a")
+            await coordinator.cordon("b")
+            with pytest.raises(httpx.TransportError, match="2 cordoned"):
+                await post(client)
+            await coordinator.uncordon("a")
+            assert await post(client) == "a"
+
+    world.serve("a")
+    world.serve("b")
+    await world.call(program)

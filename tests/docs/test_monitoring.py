@@ -25,11 +25,11 @@ from tests.docs.monitoring import (
     promtool,
     run_scenario,
 )
-from tests.support.manual import blocks_of
 
 STEP = 10
 FIRED = 'group by (alertname) (last_over_time(ALERTS{alertstate="firing"}[1h]))'
 """The alerts that have fired so far."""
+KEYS = 'group_named_keys{{group="g", state="{}", '.format
 SUFFIXES = {"counter": ("_total",), "gauge": ("",), "histogram": ("_bucket", "_count", "_sum")}
 
 
@@ -229,15 +229,30 @@ def test_panel_of_drops_omits_series_at_zero(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("running", "firing"),
-    [("64x9", {}), ("64x3 60x5", {"{}": 60}), ("64x3 stale", {"{}": 0})],
-    ids=["all shards run", "some are idle", "no process is left"],
+    ("values", "minute", "alert"),
+    [
+        ({'group_jobs{group="g", ': "2x40 1x19"}, 50, "JobGone"),
+        ({'group_jobs{group="g", ': "1x40 stale"}, 50, "JobGone"),
+        ({'group_jobs{group="g", ': "1x5 2x20 1x30"}, 55, None),
+        ({'group_jobs{group="g", ': "1x20 0x5 1x20 0x10"}, 55, None),
+        ({'group_jobs{group="g", ': "1x40 0x2 1x15"}, 55, None),
+        ({KEYS("failing"): "300x20", KEYS("running"): "0x20"}, 6, "KeysDown"),
+        ({KEYS("failing"): "1x20", KEYS("running"): "299x20"}, 20, None),
+        ({KEYS("ended"): "1x20"}, 16, "WorkEnded"),
+        ({'group_shards{group="g", state="ended", ': "4x20"}, 16, "WorkEnded"),
+        ({'cordon{kind="host", name="192.0.2.8", ': "1x730"}, 721, "CordonForgotten"),
+        ({'cordon{kind="host", name="192.0.2.8", ': "1x730"}, 700, None),
+    ],
+    ids=[
+        *("one job goes", "its group goes too", "a migration ends", "finite jobs come and go", "a restart"),
+        *("all keys raise", "one key raises", "a key returns", "shards return", "old cordon", "new cordon"),
+    ],
 )
-def test_query_for_missing_shards_ignores_other_clusters(running, firing, tmp_path):
-    (query,) = (block.code for block in blocks_of(ROOT / "docs/monitoring.md") if "vector(0)" in block.code)
-    name = 'gossipgroups_group_shards{{job="{}", instance="a", group="workers", state="running"}}'.format
-    series = {name("prod"): running, name("staging"): "64x9"}
-    run_scenario(tmp_path, series, [(query, 9, firing)], rules=())
+def test_work_that_is_not_done_fires_its_alert(values, minute, alert, tmp_path):
+    values = values | {"reachable{": "1x730"}
+    series = {f'gossipgroups_{name}job="prod", instance="a"}}': text for name, text in values.items()}
+    fired = {f'{{alertname="Gossipgroups{alert}"}}': 1} if alert else {}
+    run_scenario(tmp_path, series, [(FIRED, minute, fired)])
 
 
 def test_dashboard_queries_are_valid_promql(tmp_path: Path) -> None:

@@ -21,6 +21,7 @@ from hypothesis import strategies as st
 
 import gossipgroups as gg
 from gossipgroups.api.base import snapshot_of
+from gossipgroups.jobs.rules.listing import list_jobs
 from gossipgroups.testing import Crash, Schedule, Start, Stop, Wait
 from gossipgroups.testing.strategies import PATIENT, schedules
 from sims.harness.coordinators import open_coordinators
@@ -66,19 +67,20 @@ class Members:
 
 
 @pytest.mark.long
-async def test_ten_thousand_keys_start_and_a_replacement_sends_nothing(autojump_clock):
+async def test_ten_thousand_keys_start_and_a_replacement_changes_no_claim(autojump_clock):
     members, keys = Members(), gg.KeySet(range(10_000))
     async with members.run(partial(gg.run_keys, group_id="g", keys=keys)):
         await trio.sleep(6)
         first = members.coordinators[0]
         assert (members.running, set(gg.runners(first, "g", keys.count).values())) == (set(keys), set(HOSTS))
-        sent, claims = members.sent(), snapshot_of(first).claims
+        sent, (before,) = members.sent(), list_jobs(snapshot_of(first).claims, {})
         members.starts.clear()
         keys.replace(range(10, 10_010))
         await trio.testing.wait_all_tasks_blocked()
         assert (members.running, len(members.starts), members.sent()) == (set(keys), 10, sent)
         await trio.sleep(3)
-        assert snapshot_of(first).claims is claims
+        (after,) = list_jobs(snapshot_of(first).claims, {})
+        assert (after.claims, after.keys_by_state(())["running"]) == (before.claims, 10_000)
 
 
 @pytest.mark.long

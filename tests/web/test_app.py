@@ -200,7 +200,10 @@ def test_members_endpoint_lists_groups_members_and_nodes(run: Callable[[Test], N
         }
         assert found == {
             "groups": [
-                {"group_id": HTML, "members": [member | node | {"status": "alive", "busy": False}]},
+                {
+                    "group_id": HTML,
+                    "members": [member | node | {"status": "alive", "busy": False, "cordoned": False}],
+                },
                 {"group_id": "\udcff", "members": []},
             ],
             "nodes": [
@@ -212,6 +215,7 @@ def test_members_endpoint_lists_groups_members_and_nodes(run: Callable[[Test], N
                     "key_ids": list(coordinator.node.key_ids),
                     "live": True,
                     "busy": False,
+                    "cordoned": False,
                 }
             ],
         }

@@ -80,3 +80,34 @@ def test_worker_is_ready_only_while_another_of_its_socket_and_cluster_serves():
         for expected in ("503 stopping", "200 running", "503 stopping"):
             advance()
             wait_until(lambda expected=expected: probe(stopping, shared) == expected)
+
+
+LOADING_WORKER = """
+import sys, threading, gossipgroups
+
+def serve(shard, stop):
+    print(coordinator.node.address, flush=True)
+    input()
+    gossipgroups.share_state(shard)
+    stop.wait()
+
+with gossipgroups.get_coordinator(sys.argv[1]) as coordinator:
+    coordinator.join_group("workers", create=True).get()
+    share = gossipgroups.Share(needs_state=True)
+    gossipgroups.start_shards(coordinator, "workers", 1, serve, share=share).get()
+"""
+
+
+def test_worker_is_not_ready_while_another_of_its_socket_loads():
+    with (
+        socket.create_server(("127.0.0.1", 0)) as shared,
+        socket.create_server(("127.0.0.1", 0)) as private,
+        gg.get_coordinator(URL) as loaded,
+    ):
+        options = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "pass_fds": [shared.fileno()]}
+        with spawned(sys.executable, "-c", LOADING_WORKER, URL, text=True, **options) as process:
+            wait_for_local_socket(process.stdout.readline().strip())
+            assert probe(loaded, shared, ready=lambda: True).startswith("503 another worker")
+            assert probe(loaded, private, ready=lambda: True) == probe(loaded, shared) == "200 running"
+            print(file=process.stdin, flush=True)
+            wait_until(lambda: probe(loaded, shared, ready=lambda: True) == "200 running")

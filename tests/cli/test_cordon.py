@@ -1,0 +1,91 @@
+"""`gossipgroups cordon`, `uncordon` and `jobs --named-key`, against coordinators in this process."""
+
+import threading
+from contextlib import ExitStack
+
+import pytest
+
+import gossipgroups as gg
+from gossipgroups.api.base import handle_of
+from tests.support.commands import invoke, rows
+from tests.support.local_socket import wait_for_local_socket
+from tests.support.waiting import LIMIT, address_of, wait_until
+
+pytestmark = pytest.mark.long
+
+
+@pytest.fixture
+def members(own_runtime_directory):
+    with ExitStack() as stack:
+        nodes = {name: stack.enter_context(gg.get_coordinator("gossip:///blue", name)) for name in "ab"}
+        for node in nodes.values():
+            node.join_group("workers", create=True).get()
+        wait_for_local_socket(address_of(nodes["a"]))
+        yield nodes
+
+
+def test_command_waits_for_the_cleanup_and_the_open_calls(members):
+    def consume(shard, stop):
+        stop.wait()
+        assert may_end.wait(LIMIT)
+
+    may_end, open_calls = threading.Event(), ["earlier"]
+    handle_of(members["a"]).request_listers["server"] = open_calls.copy
+    gg.start_shards(members["a"], "workers", 1, consume)
+    wait_until(lambda: gg.runners(members["a"], "workers", 1))
+    gg.start_shards(members["b"], "workers", 1, consume)
+
+    def waits():
+        result = invoke("cordon", "a", "--timeout", "0.5")
+        assert result.exit_code == 1
+        return result.stderr.splitlines()[-1]
+
+    wait_until(lambda: "a to end the cleanup of the job of group 'workers'; a to finish 1 call" in waits())
+    may_end.set()
+    open_calls[:] = ["a later one, which has named the member"]
+    assert invoke("cordon", "a").exit_code == 0
+    wait_until(lambda: gg.runners(members["a"], "workers", 1) == {0: "b"})
+    assert {row["member_id"]: row["cordoned"] for row in rows("members", "workers")} == {
+        "a": True,
+        "b": False,
+    }
+
+
+def test_cordon_of_the_only_host_is_shown_and_can_be_lifted(members):
+    gg.start_in_one(members["a"], "workers", lambda stop: stop.wait(), key="report")
+    wait_until(lambda: gg.runners(members["a"], "workers", key="report"))
+    result = invoke("cordon", "localhost")
+    assert (result.exit_code, "cordoned host 127.0.0.1, with 'a'" in result.stdout) == (0, True)
+    assert "job 'report' of group 'workers' now runs nowhere" in result.stderr
+    assert "all its callers are cordoned" in invoke("jobs").stdout
+    assert invoke("nodes").stdout.count("alive, cordoned") == 2
+    check = invoke("check")
+    assert (check.exit_code, "all its callers are cordoned" in " ".join(check.stdout.split())) == (1, True)
+
+    refusal = invoke("uncordon", "a")
+    assert (refusal.exit_code, "the cordons are for host 127.0.0.1" in refusal.stderr) == (1, True)
+    assert invoke("uncordon", "127.0.0.1").stdout == "uncordoned host 127.0.0.1\n"
+    wait_until(lambda: gg.runners(members["a"], "workers", key="report"))
+
+
+def test_unknown_name_cordons_nothing(members):
+    result = invoke("cordon", "a", "no such process")
+    assert (result.exit_code, members["a"].stats()["cordons"]) == (1, [])
+    assert "'no such process' is neither a running process nor its host" in result.stderr
+
+
+def test_named_key_shows_its_owner_state_and_error(members):
+    def poll(feed, stop):
+        if feed == "bad":
+            raise ConnectionError("refused \x1b[2J")
+        stop.wait()
+
+    assert "no job has named keys" in invoke("jobs", "--named-key", "bad").stderr
+    gg.start_keys(members["a"], "workers", gg.KeySet(["good", "bad"]), poll, key="feeds")
+    wait_until(lambda: members["b"].stats()["named_keys"].get("workers", {}).get("failing"))
+    (good,), (bad,), (typo,) = (rows("jobs", "--named-key", feed) for feed in ("good", "bad", "typo"))
+    assert [row["state"] for row in (good, bad, typo)] == ["running", "failing", "not listed"]
+    assert (bad["member_id"], bad["error"]) == ("a", "ConnectionError: refused \x1b[2J")
+    assert (good["error"], 0 <= bad["retry_seconds"] <= 60) == (None, True)
+    table = invoke("jobs", "--named-key", "bad").stdout
+    assert ("ConnectionError: refused" in table, "\x1b" in table) == (True, False)
