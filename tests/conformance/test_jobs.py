@@ -49,17 +49,18 @@ async def test_job_that_raises_is_logged_counted_and_retried(host, caplog):
 async def test_waiting_call_returns_with_the_job_although_its_owner_stops_at_once(host):
     async def migrate(name):
         runs.append(name)
-        await host.until(lambda: len(list_jobs(snapshot_of(a.coordinator).claims, {})[0].claims) == 2)
         return "migrated"
+
+    def count_callers(member):
+        return sum(len(job.claims) for job in list_jobs(snapshot_of(member.coordinator).claims, {}))
 
     runs = []
     (b,) = await host.start("b")
     async with host.open("a") as a:
-        for member in (a, b):
-            await member.join_group("g", create=True)
+        second = host.spawn(host.run_in_one, b, "g", partial(migrate, "b"))  # it is no member, so it waits
+        await host.until(lambda: count_callers(a) == 1)
+        await a.join_group("g", create=True)
         first = host.spawn(host.run_in_one, a, "g", partial(migrate, "a"))
-        await host.until(lambda: runs and gg.runners(b.coordinator, "g"))
-        second = host.spawn(host.run_in_one, b, "g", partial(migrate, "b"))
         assert await first.result() == "migrated"
     assert (await second.result(), runs) == (None, ["a"])
 

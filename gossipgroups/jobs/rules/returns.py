@@ -25,6 +25,8 @@ READING_TIME = 1.0
 """Seconds for which a converged announcement stays, because a node may pace its steps."""
 MAX_ANNOUNCEMENT = 10.0
 """Seconds after which an announcement ends even if it has not converged."""
+START_NEWS_TIME = 1.5
+"""Seconds within which peers learn that a claimed job has started. Its owner delays that news by 0.5 s."""
 MAX_SPREADS = {2: 1.25, 3: 1.5, 4: 2.0, 5: 2.5, 6: 3.0}
 """By the number of known pauses, the highest ratio of a loop's longest to its shortest.
 
@@ -58,36 +60,37 @@ class Announcement:
 class ReturnWatch:
     """Detects the return of a run that began after one of this node's calls.
 
-    Clocks cannot tell that. But a run begins only when its claim has converged, so a call that comes later
-    finds the claim at its first look.
+    A run begins only when its claim has converged, so a call that comes later finds the claim at its first
+    look. That claim may still say that it waits, but not for longer than `START_NEWS_TIME`.
     """
 
     def __init__(self) -> None:
-        self._has_looked = False
+        self._first_look = inf
         self._returns: dict[NodeId, int | None] = {}
         """For each peer, the return that it shows and that has not ended the call, if any."""
         self._earlier_runs: set[NodeId] = set()
         """The peers whose present run may have begun before the call."""
+        self._earlier_claims: set[NodeId] = set()
+        """Those that have been waiting to start since the first look."""
 
-    def sees_return(self, others: Collection[Participant]) -> bool:
+    def sees_return(self, others: Collection[Participant], now: float) -> bool:
         """Read the current claims, and return whether one announces a return that the call waited for."""
-        before, earlier_runs = self._returns, self._earlier_runs
+        if self._first_look == inf:
+            self._first_look, self._earlier_claims = now, {one.node_id for one in others if one.claim.waiting}
+        elif now >= self._first_look + START_NEWS_TIME:
+            self._earlier_claims = set()
+        before, doubtful = self._returns, self._earlier_runs | self._earlier_claims
         self._returns, self._earlier_runs = {}, set()
         for node_id, _, claim, _ in others:
-            shown = claim.last_return if claim.has_returned else None
-            if node_id not in before:
-                # A peer that appears later may only be slow to show up, as after a partition.
-                is_earlier = claim.running if self._has_looked else claim.claimed
-            elif node_id in earlier_runs:
-                is_earlier = claim.claimed
-            elif shown not in (None, before[node_id]):
-                return True
-            else:
-                is_earlier = 0
-            self._returns[node_id] = shown
-            if is_earlier and shown is None:
+            shown = self._returns[node_id] = claim.last_return if claim.has_returned else None
+            # A peer that appears later may only be slow to show up, as after a partition.
+            if node_id in before and node_id not in doubtful:
+                if shown not in (None, before[node_id]):
+                    return True
+            elif claim.running and shown is None:
                 self._earlier_runs.add(node_id)
-        self._has_looked = True
+            if not claim.waiting:
+                self._earlier_claims.discard(node_id)
         return False
 
 

@@ -34,13 +34,16 @@ def test_announcement_waits_for_a_suspect_although_it_has_converged():
 
 def seen(*views):
     watch = ReturnWatch()
-    return [watch.sees_return(view) for view in views]
+    return [watch.sees_return(view, number) for number, view in enumerate(views)]
 
 
 IDLE, CLAIMING = peer(SINGLE), peer(SINGLE, waiting=1)
 
 
-@pytest.mark.parametrize("before", [[[IDLE]], [[IDLE], [RUNNING]], [[], [CLAIMING], [RUNNING]]])
+@pytest.mark.parametrize(
+    "before",
+    [[[IDLE]], [[IDLE], [RUNNING]], [[], [CLAIMING], [RUNNING]], [[CLAIMING], [CLAIMING], [RUNNING]]],
+)
 def test_return_of_a_run_that_began_after_the_call_ends_the_wait(before):
     assert seen(*before, [RETURNED, WAITING]) == [False] * len(before) + [True]
 
