@@ -1,10 +1,11 @@
 """Tells a member on which named keys cannot run from keys that run nowhere, and compares the lists of keys.
 
 A key that raises is retried where it is, so that one bad tenant moves no others. But a member is *broken* if
-all of its keys are failing, and not all of them had failed on another member. It then does not become ready.
-If it stays broken while some peer is healthy, it hands its failing shards over.
+none of its keys runs, most are failing, and not all of those had failed on another member. It then does not
+become ready. If it stays broken while some peer is healthy, it hands its failing shards over.
 
-The keys that are bad everywhere thus move at most once, and none move in an outage of all members.
+The keys that are bad everywhere thus move at most once. In an outage of all members, keys move only to a peer
+that has no keys, or whose keys have not failed yet.
 """
 
 from __future__ import annotations
@@ -21,6 +22,8 @@ BROKEN_TIME = 5.0
 """Seconds for which a member must have been broken before an exception moves its keys. In that time, a short
 fault passes, and the peers report an outage that they share.
 """
+FILL_TIME = 30.0
+"""Seconds that a program may take to load its first list of keys, before its shards move with a warning."""
 DISPUTE_TIME = 300.0
 """Seconds for which lists may differ, because each process reads its own at another time."""
 
@@ -40,7 +43,7 @@ class Blame:
         self._bad &= ~(working & ~own.failing)
         self._bad &= ~union(peer.claim.running for peer, _ in peers)
         self._bad |= union(report.failing for _, report in peers)
-        is_broken = not own.running_keys and own.failing & ~self._bad
+        is_broken = not own.running_keys and own.failing_keys > own.ended_keys and own.failing & ~self._bad
         self._broken_since = min(self._broken_since, now) if is_broken else inf
 
     def is_cleared(self, occupied: Shards, working: Shards) -> bool:
@@ -49,10 +52,11 @@ class Blame:
 
     def must_hand_over(self, peers: Peers, now: float) -> bool:
         """Return whether this node's failing shards should move."""
-        return now >= self._broken_since + BROKEN_TIME and any(_is_healthy(*peer) for peer in peers)
+        return now >= self._broken_since + BROKEN_TIME and any(is_healthy(*peer) for peer in peers)
 
 
-def _is_healthy(peer: Participant, report: Report) -> bool:
+def is_healthy(peer: Participant, report: Report) -> bool:
+    """Return whether a peer would take shards, and would probably run their keys."""
     claim = peer.claim
     is_available = claim.is_candidate and not (peer.is_suspect or claim.is_unresponsive or claim.penalty)
     has_room = not claim.limit or claim.claimed.bit_count() < claim.limit

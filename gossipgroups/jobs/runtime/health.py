@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from math import inf
 
 from gossipgroups.jobs.rules.failures import MIN_TRIAL
-from gossipgroups.jobs.rules.key_health import Blame, Dispute, Peers
+from gossipgroups.jobs.rules.key_health import FILL_TIME, Blame, Dispute, Peers, is_healthy
 from gossipgroups.jobs.rules.record import ALL_SHARDS, Shards, bitmap_of
 from gossipgroups.jobs.rules.report import Report
 from gossipgroups.jobs.runtime.calls import Grant, KeyList, KeyStates
@@ -23,39 +23,51 @@ class Health:
         self.blame = Blame()
         self._dispute = Dispute()
         self._cleared: Shards = ALL_SHARDS
+        self._fill_by = inf
+        self.must_yield = False
+        """Whether it has long had no list of keys, and a peer could run those of its shards."""
 
     def is_cleared(self, running: Shards) -> bool:
         """Return whether the named keys of these shards let the node become ready."""
         return not running & ~self._cleared
 
-    def step(self, grants: Mapping[int, Grant], keys: KeyList | None, peers: Peers, now: float) -> None:
+    def step(
+        self,
+        grants: Mapping[int, Grant],
+        keys: KeyList | None,
+        peers: Peers,
+        now: float,
+        *,
+        needs_state: bool,
+    ) -> None:
         """Update all attributes, given the grants of the call that runs the shards."""
+        is_unfilled = keys is not None and not keys.is_filled
+        self._fill_by = min(self._fill_by, now + FILL_TIME) if is_unfilled else inf
+        self.must_yield = now >= self._fill_by and any(is_healthy(*peer) for peer in peers)
         if keys is None:
             returned = (shard for shard, grant in grants.items() if grant.progress.has_returned)
             self.report, self._cleared, self.deadline = Report(ended=bitmap_of(returned)), ALL_SHARDS, inf
             return
         self._dispute.step(keys.digest, peers, now)
-        self.deadline = self._dispute.deadline
+        self.deadline = min(self._dispute.deadline, self._fill_by if now < self._fill_by else inf)
         started = {shard: states for shard, grant in grants.items() if (states := grant.progress.key_states)}
         occupied = {shard: states for shard, states in started.items() if states.listed}
         self.report = _count_keys(occupied)._replace(
             listed_keys=keys.size, list_digest=keys.digest, is_list_disputed=self._dispute.is_active
         )
-        working = self._find_working(grants, occupied, now)
+        working = self._find_working(occupied, inf if needs_state else MIN_TRIAL, now)
         self.blame.step(self.report, working, peers, now)
         self._cleared = bitmap_of(started) if self.blame.is_cleared(bitmap_of(occupied), working) else 0
 
-    def _find_working(
-        self, grants: Mapping[int, Grant], occupied: Mapping[int, KeyStates], now: float
-    ) -> Shards:
-        """Return the shards with a key that has loaded or returned, or has run for a while."""
+    def _find_working(self, occupied: Mapping[int, KeyStates], trial: float, now: float) -> Shards:
+        """Return the shards with a key that has loaded or returned, or has run for `trial` seconds."""
         working = 0
         for shard, states in occupied.items():
             if len(states.listed) > len(states.failing):
-                if grants[shard].progress.is_loaded or now >= states.started_at + MIN_TRIAL:
+                if states.has_loaded_key or now >= states.started_at + trial:
                     working |= 1 << shard
                 else:
-                    self.deadline = min(self.deadline, states.started_at + MIN_TRIAL)
+                    self.deadline = min(self.deadline, states.started_at + trial)
         return working
 
 

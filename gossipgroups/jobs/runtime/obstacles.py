@@ -9,6 +9,7 @@ from gossipgroups.errors import describe_outdated
 from gossipgroups.jobs.rules.claimant import Claimant
 from gossipgroups.jobs.rules.fencing import TOKENS_PER_SECOND
 from gossipgroups.jobs.rules.job import Job
+from gossipgroups.jobs.rules.key_health import FILL_TIME
 from gossipgroups.jobs.rules.record import SLOW, UNFILLED, Participant, Shards, union
 from gossipgroups.jobs.rules.report import DISPUTED_LIST
 from gossipgroups.jobs.rules.returns import Returns
@@ -17,8 +18,6 @@ from gossipgroups.jobs.runtime.eligibility import Eligibility
 from gossipgroups.jobs.runtime.job_log import Obstacle
 from gossipgroups.protocol.versions import OLDEST_RELEASE
 
-FILL_TIME = 60.0
-"""Seconds that a program may take to load its list of keys without a warning."""
 MAX_CLOCK_LAG = 60.0
 """Seconds by which the job's fencing tokens may be ahead of this node's wall clock without a warning."""
 
@@ -70,7 +69,7 @@ class Obstacles:
                 "its KeySet was never filled, so other members go first and a Share is not ready; call "
                 "replace, even with an empty list"
             )
-            yield Obstacle(text, patience=min(application.warn_after, FILL_TIME))
+            yield Obstacle(text, patience=FILL_TIME)
         if application.has_disputed_list:
             yield Obstacle(DISPUTED_LIST)
         loading = claim.running & ~(application.loaded | ending)

@@ -1,6 +1,8 @@
 """Work that is not being done shows in the statistics and listings, and named keys leave a broken member."""
 
+from collections import Counter
 from functools import partial
+from itertools import cycle
 
 import pytest
 import trio
@@ -9,7 +11,7 @@ import gossipgroups as gg
 from gossipgroups.cli.check.jobs import diagnose_work
 from gossipgroups.jobs.api.repeats import EXAMPLES
 from gossipgroups.jobs.rows import job_rows
-from gossipgroups.jobs.rules.key_health import DISPUTE_TIME
+from gossipgroups.jobs.rules.key_health import DISPUTE_TIME, FILL_TIME
 from gossipgroups.jobs.text import summarise
 from tests.jobs.api.simulated_cluster import HOSTS, SLOW, warnings_in
 from tests.jobs.api.test_outages import Database
@@ -163,3 +165,37 @@ async def test_report_goes_with_its_job(cluster, autojump_clock):
     share.drain()
     await trio.sleep(5)
     assert cluster.records("a") == []
+
+
+async def test_unfilled_member_that_started_first_loses_its_shards(cluster, autojump_clock):
+    database = Database(cluster)
+    job = partial(database.use, "a")
+    await cluster.start("a", lambda coordinator: gg.run_keys(coordinator, "g", gg.KeySet(count=32), job))
+    await poll_feeds(cluster, "b", database=database)
+    await trio.sleep(FILL_TIME)
+    assert cluster.shares() == {"b": 30}
+
+
+async def test_bad_key_does_not_make_finished_keys_run_again(cluster, autojump_clock):
+    async def backfill(number):
+        runs[number] += 1
+        assert number != 7
+
+    runs, keys = Counter(), gg.KeySet([], count=4)
+    for host in "ab":
+        await cluster.start(host, lambda one: gg.run_keys(one, "g", keys, backfill), wait=5)
+    keys.replace(range(40))
+    await trio.sleep(100)
+    assert [number for number in range(40) if runs[number] != 1] == [7]
+
+
+async def test_revision_whose_loads_fail_after_varying_times_is_not_ready(cluster, autojump_clock):
+    async def load(number):
+        await cluster.sleep(next(times))
+        raise ConnectionError("the database is down")
+
+    times, share = cycle([1, 8, 2]), gg.Share(needs_state=True)
+    await cluster.start(
+        "a", lambda one: gg.run_keys(one, "g", gg.KeySet(range(8)), load, share=share), wait=60
+    )
+    assert not share.is_ready
