@@ -66,7 +66,7 @@ async def _cordon(guest: Coordinator, names: Sequence[str], seconds: float) -> N
     await _wait_until_idle(guest, cordons, seconds)
     snapshot = snapshot_of(guest)
     for job in list_jobs(snapshot.claims, snapshot.views):
-        if are_all_cordoned(snapshot, job):
+        if job.unstarted and are_all_cordoned(snapshot, job):
             _tell(f"{_name_of(job)} now runs nowhere, because all its callers are cordoned")
     print("no job and no earlier call is left there")
 
@@ -93,7 +93,8 @@ def _find_waits(guest: Coordinator, cordons: Collection[str]) -> Iterator[str]:
     snapshot = snapshot_of(guest)
     jobs = list_jobs(snapshot.claims, snapshot.views)
     for node in _covered(_peers_of(guest), cordons):
-        claims = [(job, claim) for job in jobs if (claim := job.claims.get(node.node_id)) and claim.claimed]
+        listed = ((job, claim) for job in jobs if (claim := job.claims.get(node.node_id)))
+        claims = [(job, claim) for job, claim in listed if claim.claimed and not claim.has_returned]
         for job, claim in claims:
             yield f"{node.name} to {'hand over' if claim.running else 'end the cleanup of'} {_name_of(job)}"
         if calls := open_calls_of(snapshot, node.node_id):

@@ -6,6 +6,7 @@ import pytest
 import trio
 
 import gossipgroups as gg
+from gossipgroups.api.stop_steps import in_request
 from gossipgroups.jobs.rows import job_rows
 from gossipgroups.jobs.rules.claimant import STABLE_TIME
 from gossipgroups.testing import SimulatedNetwork
@@ -103,3 +104,14 @@ async def test_applications_neither_see_nor_change_a_cordon(autojump_clock):
                     await coordinator.cordon("a", host="192.0.2.1")
 
         await network.run("a", program)
+
+
+async def test_job_that_only_an_open_request_calls_is_finished(cluster, autojump_clock):
+    async def serve_request(coordinator):
+        in_request.set(True)
+        results.append(await gg.run_in_one(coordinator, "g", partial(cluster.sleep, 20), key="order-17"))
+
+    results = []
+    await cluster.start("a", serve_request)
+    await set_cordon(cluster, by="a", wait=20)
+    assert (results, cluster.coordinators["a"].stats()["job_starts"]) == ([None], 1)
