@@ -81,7 +81,7 @@ class ReturnWatch:
             self._earlier_claims = set()
         before, doubtful = self._returns, self._earlier_runs | self._earlier_claims
         self._returns, self._earlier_runs = {}, set()
-        for node_id, _, claim, _ in others:
+        for node_id, claim in ((one.node_id, one.claim) for one in others):
             shown = self._returns[node_id] = claim.last_return if claim.has_returned else None
             # A peer that appears later may only be slow to show up, as after a partition.
             if node_id in before and node_id not in doubtful:

@@ -115,3 +115,11 @@ async def test_job_that_only_an_open_request_calls_is_finished(cluster, autojump
     await cluster.start("a", serve_request)
     await set_cordon(cluster, by="a", wait=20)
     assert (results, cluster.coordinators["a"].stats()["job_starts"]) == ([None], 1)
+
+
+async def test_repeated_cordons_put_nobody_on_probation(cluster, autojump_clock):
+    await start_all(cluster)
+    for _ in range(4):
+        await set_cordon(cluster, "a")
+        await set_cordon(cluster, "a", is_set=False, wait=6)
+        assert cluster.shares() == dict.fromkeys(HOSTS, 4)
