@@ -392,8 +392,9 @@ def forget(*, names: tuple[str, ...], selector: str | None, **flags: Any) -> Non
 @gossipgroups.command()
 @click.argument("names", metavar="NAME... [URL]", nargs=-1, required=True)
 @click.option("--timeout", default="5m", metavar="DURATION", help="How long to wait. Default: 5m.")
+@click.option("--force", is_flag=True, help="Accept the IP address of a host on which no process runs.")
 @shared_flags(observes=True, joins=True)
-def cordon(*, names: tuple[str, ...], timeout: str, **flags: Any) -> None:
+def cordon(*, names: tuple[str, ...], timeout: str, force: bool, **flags: Any) -> None:
     """Take hosts or processes out of service, and wait until their work has ended.
 
     NAME is a host's name or address, or a process's member id. Its processes keep running, and stay members
@@ -412,7 +413,7 @@ def cordon(*, names: tuple[str, ...], timeout: str, **flags: Any) -> None:
     connection = read_guest_connection(url, flags)
     with usage_errors():
         seconds = parse_timeout(timeout, "--timeout")
-    run_async(lambda: run_cordon(targets, connection, seconds))
+    run_async(lambda: run_cordon(targets, connection, seconds, force=force))
 
 
 @gossipgroups.command()

@@ -13,6 +13,7 @@ import trio
 
 from gossipgroups import Coordinator
 from gossipgroups.api.base import snapshot_of
+from gossipgroups.calling.rules.choice import port_of
 from gossipgroups.cli.forget import choose_hosts
 from gossipgroups.cli.guest import run_as_guest
 from gossipgroups.cli.options import Connection
@@ -21,6 +22,7 @@ from gossipgroups.formatting.text import counted, printable
 from gossipgroups.jobs.rows import are_all_cordoned
 from gossipgroups.jobs.rules.listing import ListedJob, list_jobs
 from gossipgroups.protocol.cordons import cordons_for, host_cordon, member_cordon, target_of
+from gossipgroups.protocol.groups.view import capabilities_of
 from gossipgroups.protocol.registers import NodeRegister
 from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.protocol.versions import OLDEST_PROTOCOL
@@ -31,11 +33,13 @@ CHECK_INTERVAL = 0.1
 REPORT_INTERVAL = 2.0
 """The fewest seconds between two lines about the wait."""
 MAX_WAITS_SHOWN = 4
+DEFAULT_ID_SUFFIX = r"-[0-9a-f]{8}-\d+"
+"""What follows the name of the host in a default member id."""
 
 
-async def cordon(names: Sequence[str], connection: Connection, seconds: float) -> int:
+async def cordon(names: Sequence[str], connection: Connection, seconds: float, *, force: bool) -> int:
     """Cordon all the targets or none, and wait for their work to end. Raises `GossipError`."""
-    await run_as_guest("cordon", connection, partial(_cordon, names=names, seconds=seconds))
+    await run_as_guest("cordon", connection, partial(_cordon, names=names, seconds=seconds, force=force))
     return 0
 
 
@@ -45,9 +49,9 @@ async def uncordon(names: Sequence[str], connection: Connection) -> int:
     return 0
 
 
-async def _cordon(guest: Coordinator, names: Sequence[str], seconds: float) -> None:
+async def _cordon(guest: Coordinator, names: Sequence[str], seconds: float, force: bool) -> None:
     peers = _peers_of(guest)
-    cordons = sorted({one for name in names for one in await _choose_new(name, peers)})
+    cordons = sorted({one for name in names for one in await _choose_new(name, peers, force=force)})
     old = [node for node in peers if node.version <= OLDEST_PROTOCOL]  # until 0.12.0
     if deaf := tuple(node.name for node in _covered(old, cordons)):
         raise GossipError(
@@ -63,12 +67,26 @@ async def _cordon(guest: Coordinator, names: Sequence[str], seconds: float) -> N
             f", with {name_list(affected) if affected else 'no process at present'}" if kind == "host" else ""
         )
         print(printable(f"cordoned {kind} {name}{where}"), flush=True)
-    await _wait_until_idle(guest, cordons, seconds)
-    snapshot = snapshot_of(guest)
-    for job in list_jobs(snapshot.claims, snapshot.views):
-        if job.unstarted and are_all_cordoned(snapshot, job):
-            _tell(f"{_name_of(job)} now runs nowhere, because all its callers are cordoned")
+        if kind == "member" and re.fullmatch(f".*{DEFAULT_ID_SUFFIX}", name):
+            _tell("a restart changes this id, and so escapes the cordon; to prevent that, cordon the host")
+    for outage in _find_outages(snapshot_of(guest)):
+        _tell(outage)
+    try:
+        await _wait_until_idle(guest, cordons, seconds)
+    except trio.Cancelled:
+        _tell("interrupted; the cordon stays until 'gossipgroups uncordon'")
+        raise
     print("no job and no earlier call is left there")
+
+
+def _find_outages(snapshot: Snapshot) -> Iterator[str]:
+    for job in list_jobs(snapshot.claims, snapshot.views):
+        if are_all_cordoned(snapshot, job):
+            yield f"{_name_of(job)} will run nowhere, because every process that offers it is cordoned"
+    for group, view in sorted(snapshot.views.items()):
+        servers = [record.node_id for record in view.values() if port_of(capabilities_of(record))]
+        if servers and all(map(snapshot.is_cordoned, servers)):
+            yield f"calls to group {group!r} will find no member, because all its servers are cordoned"
 
 
 async def _wait_until_idle(guest: Coordinator, cordons: Collection[str], seconds: float) -> None:
@@ -100,7 +118,7 @@ def _find_waits(guest: Coordinator, cordons: Collection[str]) -> Iterator[str]:
         if calls := open_calls_of(snapshot, node.node_id):
             yield f"{node.name} to finish {counted(calls, 'call')}"
         elif calls is None and not claims:
-            yield f"{node.name} to confirm"
+            yield f"{node.name} to report its open calls"
 
 
 async def _uncordon(guest: Coordinator, names: Sequence[str]) -> None:
@@ -114,35 +132,37 @@ async def _uncordon(guest: Coordinator, names: Sequence[str]) -> None:
             _tell(f"{node.name} stays out of service, because the {kind} {name} is cordoned too")
 
 
-async def _choose_new(name: str, peers: Collection[NodeRegister]) -> set[str]:
-    if any(node.name == name for node in peers):
-        return {member_cordon(name)}
+async def _choose_new(name: str, peers: Collection[NodeRegister], *, force: bool) -> set[str]:
+    if named := {member_cordon(node.name) for node in peers if name in (node.name, str(node.address))}:
+        return named
     if hosts := await _find_hosts(name, {node.address.host for node in peers}, peers):
         return set(map(host_cordon, hosts))
-    with suppress(ValueError):  # a host may be down already
-        return {host_cordon(ip_address(name.strip("[]")).compressed)}
+    if force:
+        with suppress(ValueError):
+            return {host_cordon(ip_address(name.strip("[]")).compressed)}
     raise GossipError(
         f"nothing was cordoned: {quoted(name)} is neither a running process nor its host; pass a name from "
-        "'gossipgroups nodes', or an IP address"
+        "'gossipgroups nodes'. For a host that is down, pass its IP address with --force"
     )
 
 
 async def _choose_existing(name: str, snapshot: Snapshot, peers: Collection[NodeRegister]) -> set[str]:
-    if member_cordon(name) in snapshot.cordons:
-        return {member_cordon(name)}
+    members = [name, *(node.name for node in peers if str(node.address) == name)]
+    if named := snapshot.cordons.intersection(map(member_cordon, members)):
+        return set(named)
     targets = sorted(map(target_of, snapshot.cordons))
     if hosts := await _find_hosts(name, {host for kind, host in targets if kind == "host"}, peers):
         return set(map(host_cordon, hosts))
     known = ", ".join(f"{kind} {target}" for kind, target in targets)
     raise GossipError(
         printable(f"nothing was uncordoned: {quoted(name)} has no cordon of its own; ")
-        + (printable(f"the cordons are for {known}") if known else "there are none")
+        + (printable(f"the cordons are for {known}") if known else "the cluster has no cordons")
     )
 
 
 async def _find_hosts(name: str, hosts: set[str], peers: Collection[NodeRegister]) -> set[str]:
     """Return those of these hosts that a name stands for. A machine often resolves its own to loopback."""
-    default_id = re.compile(rf"{re.escape(name)}-[0-9a-f]+-\d+")
+    default_id = re.compile(rf"{re.escape(name)}{DEFAULT_ID_SUFFIX}")
     named = {node.address.host for node in peers if default_id.fullmatch(node.name)}
     return named & hosts or await choose_hosts(name, hosts)
 

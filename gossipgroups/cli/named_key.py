@@ -16,7 +16,7 @@ from gossipgroups.jobs.rules.listing import ListedJob, list_jobs
 from gossipgroups.ownership import encode_key, shard_of
 from gossipgroups.runtime.job_interface import KEY_TOPIC
 
-COLUMNS = "group", "key", "member", "host", "state", "next attempt", "last error"
+COLUMNS = "group", "job", "named key", "member", "host", "state", "next attempt", "last error"
 _DETAILS = {"not listed": "not in its owner's KeySet"}
 
 
@@ -65,4 +65,5 @@ def _cells(row: Fields) -> tuple[str, ...]:
     wait = row["retry_seconds"]
     attempt = "" if wait is None else f"in {wait:.0f} s" if wait else "under way"
     error = f"{row['error']} ({row['error_seconds']:.0f} s ago)" if row["error"] else ""
-    return row["group_id"], row["key"], row["member_id"] or "", row["host"] or "", state, attempt, error
+    owner = row["member_id"] or "", row["host"] or ""
+    return row["group_id"], row["key"], row["named_key"], *owner, state, attempt, error

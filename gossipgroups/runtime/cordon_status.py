@@ -59,10 +59,7 @@ class CordonStatus:
         settings = self._handle.settings
         self._known_at = now + NEWS_PERIODS * settings.config.probe_period if is_cordoned else inf
         self._requests = None
-        if is_cordoned:
-            text = (
-                "coordinator %(coordinator)r is cordoned: it takes no jobs, and only the calls that name it"
-            )
-            logger.warning(text, coordinator=settings.name)
-        else:
-            logger.info("coordinator %(coordinator)r is no longer cordoned", coordinator=settings.name)
+        text = (
+            "is cordoned: it takes no jobs, and only calls that name it" if is_cordoned else "is uncordoned"
+        )
+        logger.info(f"coordinator %(coordinator)r {text}", coordinator=settings.name)

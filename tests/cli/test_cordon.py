@@ -56,11 +56,11 @@ def test_cordon_of_the_only_host_is_shown_and_can_be_lifted(members):
     wait_until(lambda: gg.runners(members["a"], "workers", key="report"))
     result = invoke("cordon", "localhost")
     assert (result.exit_code, "cordoned host 127.0.0.1, with 'a'" in result.stdout) == (0, True)
-    assert "job 'report' of group 'workers' now runs nowhere" in result.stderr
-    assert "all its callers are cordoned" in invoke("jobs").stdout
+    assert "job 'report' of group 'workers' will run nowhere" in result.stderr
+    assert "that offers it is cordoned" in invoke("jobs").stdout
     assert invoke("nodes").stdout.count("alive, cordoned") == 2
     check = invoke("check")
-    assert (check.exit_code, "all its callers are cordoned" in " ".join(check.stdout.split())) == (1, True)
+    assert (check.exit_code, "that offers it is cordoned" in " ".join(check.stdout.split())) == (1, True)
 
     refusal = invoke("uncordon", "a")
     assert (refusal.exit_code, "the cordons are for host 127.0.0.1" in refusal.stderr) == (1, True)
@@ -72,6 +72,12 @@ def test_unknown_name_cordons_nothing(members):
     result = invoke("cordon", "a", "no such process")
     assert (result.exit_code, members["a"].stats()["cordons"]) == (1, [])
     assert "'no such process' is neither a running process nor its host" in result.stderr
+
+
+def test_address_without_a_process_needs_force(members):
+    assert (invoke("cordon", "192.0.2.8").exit_code, members["a"].stats()["cordons"]) == (1, [])
+    assert invoke("cordon", "192.0.2.8", "--force").exit_code == 0
+    assert members["a"].stats()["cordons"] == [{"kind": "host", "name": "192.0.2.8"}]
 
 
 def test_named_key_shows_its_owner_state_and_error(members):

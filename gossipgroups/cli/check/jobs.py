@@ -48,7 +48,7 @@ def _diagnose_job(row: Fields) -> Finding | None:
         return None
     job, keys = summarise(row), row["named_keys"]
     is_down = keys["failing"] > keys["running"] if keys else bool(troubled) and _is_mostly_idle(row)
-    is_down = is_down or all(one["cordoned"] for one in row["members"])
+    is_down = is_down or all(one["cordoned"] or one["unfilled"] for one in row["members"])
     causes = [*job["warnings"], *map(name_of, troubled[:MAX_NAMES])]
     name = f"job {row['key']!r}" if row["key"] else "the job"
     text = (

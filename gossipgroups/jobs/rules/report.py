@@ -39,8 +39,8 @@ class Report(NamedTuple):
     ended_keys: int = 0
     error: str = ""
     """The class of its latest exception, while it has a penalty or failing keys."""
-    failing_key: str = ""
-    """An example."""
+    example_key: str = ""
+    """A key that is failing, or else one that has ended."""
 
     @property
     def has_keys(self) -> bool:
@@ -51,9 +51,9 @@ class Report(NamedTuple):
         """Encode the report as a member's capabilities, unless it is empty."""
         if self == Report():
             return None
-        ended, failing, *numbers, error, failing_key = self
+        ended, failing, *numbers, error, example_key = self
         bitmaps = pack_bitmap(ended), pack_bitmap(failing)
-        return encode_capabilities([*bitmaps, *numbers, _shorten(error), _shorten(failing_key)])
+        return encode_capabilities([*bitmaps, *numbers, _shorten(error), _shorten(example_key)])
 
 
 def _shorten(text: str) -> str:

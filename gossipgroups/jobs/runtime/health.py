@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from itertools import chain
 from math import inf
 
 from gossipgroups.jobs.rules.failures import MIN_TRIAL
@@ -76,7 +77,10 @@ def _count_keys(occupied: Mapping[int, KeyStates]) -> Report:
     failing_keys = sum(map(len, failing.values()))
     ended_keys = sum(len(states.ended) for states in occupied.values())
     listed_keys = sum(len(states.listed) for states in occupied.values())
-    example = min(failing[min(failing)].copy(), default=b"") if failing else b""  # other threads change it
+    examples = next(
+        filter(None, chain(failing.values(), (states.ended for states in occupied.values()))), None
+    )
+    example = min(examples.copy(), default=b"") if examples else b""  # other threads change the set
     return Report(
         ended=bitmap_of(
             shard for shard, states in occupied.items() if len(states.ended) >= len(states.listed)
@@ -85,7 +89,7 @@ def _count_keys(occupied: Mapping[int, KeyStates]) -> Report:
         running_keys=max(0, listed_keys - failing_keys - ended_keys),
         failing_keys=failing_keys,
         ended_keys=ended_keys,
-        failing_key=decode_name(example),
+        example_key=decode_name(example),
     )
 
 

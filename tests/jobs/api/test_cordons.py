@@ -57,7 +57,7 @@ async def test_jobs_wait_and_say_why_if_every_caller_is_cordoned(cluster, autoju
     await set_cordon(cluster, "a", wait=20)
     _, (row,) = job_rows(cluster.coordinators["c"]._handle.snapshot)
     assert (cluster.shares(), row["members"][0]["cordoned"]) == ({}, True)
-    assert "all its callers are cordoned" in row["problem"]
+    assert "that offers it is cordoned" in row["problem"]
     assert "no other takes the job" in warnings_in(caplog)[-1]
     await set_cordon(cluster, "a", is_set=False)
     assert cluster.shares() == {"a": 1}
