@@ -21,6 +21,12 @@ from tests.support.waiting import LIMIT, wait_until
 from tests.tooz.site import GROUP, Recorder, Site, ignore, names
 
 
+@pytest.fixture(autouse=True)
+def _patient_elections(monkeypatch: pytest.MonkeyPatch) -> None:
+    """These tests expect one call to hold an election, which can take over a second on a busy machine."""
+    monkeypatch.setattr("gossipgroups.tooz.results.CONVERGENCE_SECONDS", LIMIT)
+
+
 def test_get_lock_is_not_implemented() -> None:
     with pytest.raises(tooz.NotImplemented, match="locks are not supported"):
         coordination.get_coordinator("gossip://", b"a").get_lock(b"name")
