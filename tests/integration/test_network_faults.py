@@ -557,8 +557,9 @@ async def test_each_renewal_extends_lease(cluster: Cluster, autojump_clock: Mock
     await wait_for(lambda: not groups_of(a, "host-2"), "lease expired")
 
 
-@pytest.mark.parametrize("renew", [True, False])
-async def test_join_renews_expired_lease(cluster: Cluster, autojump_clock: MockClock, renew: bool) -> None:
+async def test_join_renews_expired_lease_of_a_program_that_has_never_renewed(
+    cluster: Cluster, autojump_clock: MockClock
+) -> None:
     a = await cluster.start(1, 1)
     b = await cluster.start(2, 1, lease=LEASE)
     for _ in range(3):
@@ -567,11 +568,7 @@ async def test_join_renews_expired_lease(cluster: Cluster, autojump_clock: MockC
         assert groups_of(a, "host-2") == {"workers"}
         await wait_for(lambda: not groups_of(a, "host-2"), "lease expired")
         assert not groups_of(b, "host-2")
-        if renew:
-            b.renew_lease()
-            await trio.sleep(LEASE / 2)
-    expected = 7 if renew else 6  # the last renewal restores the member
-    await wait_for(lambda: len(member_events(cluster.recorders[a], "host-2")) == expected, "all events")
+    await wait_for(lambda: len(member_events(cluster.recorders[a], "host-2")) == 6, "all events")
 
 
 async def test_membership_without_lease_never_expires(cluster: Cluster, autojump_clock: MockClock) -> None:

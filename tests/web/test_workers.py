@@ -162,7 +162,7 @@ def test_frozen_process_without_the_socket_is_neither_awaited_nor_counted(port):
         for _ in range(20):  # enough to fill its backlog
             began = time.monotonic()
             assert omitted_in(scrape(client)) == {}
-            assert not workers.is_another_serving("shop", port.getsockname())
+            assert not workers.is_any_other("is_serving", "shop", port.getsockname())
             durations.append(time.monotonic() - began)
         assert min(durations[:3]) < REPLY_TIMEOUT
 

@@ -13,8 +13,8 @@ from gossipgroups.jobs.api.repeats import EXAMPLES
 from gossipgroups.jobs.rows import job_rows
 from gossipgroups.jobs.rules.key_health import DISPUTE_TIME, FILL_TIME
 from gossipgroups.jobs.text import summarise
+from tests.jobs.api.database import Database
 from tests.jobs.api.simulated_cluster import HOSTS, SLOW, warnings_in
-from tests.jobs.api.test_outages import Database
 
 FEEDS = [f"feed-{number}" for number in range(30)]
 
