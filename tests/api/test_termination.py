@@ -233,9 +233,20 @@ def test_program_that_does_not_exit_is_ended_with_a_warning(start, leaves):
     assert leaves.get(timeout=LIMIT) == "left"
 
 
+SLOW_GOSSIP_THREAD = """
+from gossipgroups.runtime.handle import NodeHandle
+
+# Its own globals, because a frozen thread keeps those of its frames alive.
+source = "lambda *arguments, **options: (closed(*arguments, **options), time.sleep(60))"
+NodeHandle.closed = eval(source, {"closed": NodeHandle.closed, "time": time})
+"""
+
+
 @pytest.mark.long
 def test_file_that_the_program_never_closes_is_flushed(start, tmp_path):
-    program = f"orders = open({str(tmp_path / 'orders')!r}, 'w')\norders.write('pen')\n{THREADS}"
+    """The exit can freeze the gossip thread while it has the node, which must not refer to the program."""
+    program = f"orders = open({str(tmp_path / 'orders')!r}, 'w')\norders.write('pen')\n"
+    program += SLOW_GOSSIP_THREAD + THREADS
     assert start(program).stop()[0] == KILLED
     assert (tmp_path / "orders").read_text() == "pen"
 
