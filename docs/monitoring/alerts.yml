@@ -232,6 +232,23 @@ groups:
           summary: A job of group {{ $labels.group }} in {{ $labels.job }} has lost all its callers
           description: Run 'gossipgroups jobs' to see which is missing. Its calls were cancelled, returned or raised in every process.
 
+      # A run that hangs fires it once the tick after its own is overdue.
+      - alert: GossipgroupsTickOverdue
+        expr: time() - max by (job, group, key) (gossipgroups_next_tick_timestamp_seconds) > 300
+        labels: {severity: critical}
+        annotations:
+          summary: A tick of the job '{{ $labels.key }}' of group {{ $labels.group }} in {{ $labels.job }} is over 5 minutes late
+          description: Run 'gossipgroups jobs'. The job has no owner, or an earlier run has not ended.
+
+      # It lasts until a run returns. A job that runs seldom would never fire GossipgroupsJobFailing.
+      - alert: GossipgroupsTickFailed
+        expr: group by (job, group, key) (gossipgroups_last_tick_timestamp_seconds{outcome="raised"})
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The last run of the job '{{ $labels.key }}' of group {{ $labels.group }} in {{ $labels.job }} raised an exception
+          description: Its tick is not repeated. See the members' logs for the traceback.
+
       - alert: GossipgroupsCordonForgotten
         expr: max by (job, kind, name) (gossipgroups_cordon)
         for: 12h

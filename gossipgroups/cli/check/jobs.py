@@ -44,7 +44,8 @@ def diagnose_work(snapshot: Snapshot) -> Iterator[Finding]:
 
 def _diagnose_job(row: Fields) -> Finding | None:
     troubled = [one for one in row["members"] if one["failed"] or one["slow"] or one["unfilled"]]
-    if not (troubled or row["ended"] or row["problem"]):
+    has_tick_raised = row["ticks"] is not None and row["ticks"]["outcome"] == "raised"
+    if not (troubled or row["ended"] or row["problem"] or has_tick_raised):
         return None
     job, keys = summarise(row), row["named_keys"]
     is_down = keys["failing"] > keys["running"] if keys else bool(troubled) and _is_mostly_idle(row)

@@ -39,8 +39,9 @@ PAGES = (
             "All events": "Event GroupEvent MemberJoinedGroup MemberLeftGroup MemberCapabilitiesUpdated "
             "GroupCreated GroupDeleted NodeEvent NodeJoined NodeSuspected NodeFailed NodeLeft "
             "AddressUnreachable DeclaredDead Isolated Reconnected EventsLost",
-            "Jobs": "run_in_one run_shards run_keys start_in_one start_shards start_keys BackgroundJob "
-            "KeySet Share Majority fencing_token runners shard_of to_thread_and_wait",
+            "Jobs": "run_in_one run_every run_shards run_keys start_in_one start_every start_shards "
+            "start_keys BackgroundJob KeySet Share Majority fencing_token runners shard_of "
+            "to_thread_and_wait",
             "Messages": ".ask .answer Replies .ask_owner .answer_owner Target share_state",
             "Monitoring": "web.make_app web.CoordinatorCollector .stats",
             "Keys": "Key KeyRing KeyFile PLAIN .add_key .use_key .remove_key",
