@@ -12,7 +12,6 @@ from gossipgroups.jobs.rules.job import Job
 from gossipgroups.jobs.rules.key_health import FILL_TIME
 from gossipgroups.jobs.rules.record import SLOW, UNFILLED, Participant, Shards, union
 from gossipgroups.jobs.rules.report import DISPUTED_LIST
-from gossipgroups.jobs.rules.returns import Returns
 from gossipgroups.jobs.runtime.calls import Grant
 from gossipgroups.jobs.runtime.eligibility import Eligibility
 from gossipgroups.jobs.runtime.job_log import Obstacle
@@ -38,10 +37,9 @@ class Application(NamedTuple):
 class Obstacles:
     """Finds the obstacles of one job."""
 
-    def __init__(self, job: Job, claimant: Claimant, returns: Returns) -> None:
+    def __init__(self, job: Job, claimant: Claimant) -> None:
         self._job = job
         self._claimant = claimant
-        self._returns = returns
         self._was_member = False
         self._had_enough_callers = False
 
@@ -58,7 +56,8 @@ class Obstacles:
         elif application.has_calls and (blockage := self._why_blocked(others, eligibility)):
             yield Obstacle(blockage, claim.waiting)
         elif application.has_calls and self._job.shards is None and not claim.running:
-            yield from self._why_waiting(others)
+            if any(other.claim.running for other in others):
+                yield Obstacle("it runs on another member", is_expected=True)
         if claim.penalty_cause == SLOW and application.has_calls:
             yield Obstacle(
                 "this process was repeatedly too slow to start it, so other members go first until it stays "
@@ -92,16 +91,6 @@ class Obstacles:
             )
             yield Obstacle(text, held, is_per_shard=True, patience=patience)
 
-    def _why_waiting(self, others: Collection[Participant]) -> Iterator[Obstacle]:
-        if any(other.claim.has_returned for other in others):
-            text = (
-                "another member calls it at regular intervals, so this call waits for that member's next "
-                "run; if it must run now, give it a key of its own"
-            )
-            yield Obstacle(text, topic="waiting", is_expected=self._returns.pauses.reservation > 0)
-        elif any(other.claim.running for other in others):
-            yield Obstacle("it runs on another member", topic="waiting", is_expected=True)
-
     def _why_too_few_callers(self, others: Collection[Participant], eligibility: Eligibility) -> str:
         problem = f"fewer than min_members={self._job.min_members}"
         node = eligibility.node
@@ -118,7 +107,7 @@ class Obstacles:
             return "this member is cordoned, and no other takes the job; run `gossipgroups uncordon`"
         if eligibility.outdated_nodes:
             return describe_outdated(eligibility.outdated_nodes, OLDEST_RELEASE)
-        if len(others) + 1 < self._job.min_members and not self._returns.is_announcing:
+        if len(others) + 1 < self._job.min_members and not self._claimant.claim.has_returned:
             return self._why_too_few_callers(others, eligibility)
         if self._claimant.tokens.highest / TOKENS_PER_SECOND > eligibility.node.wall_time + MAX_CLOCK_LAG:
             clock = "its fencing tokens are ahead of this machine's clock; check the clocks of all members"

@@ -1,6 +1,7 @@
 """What the callers of a single job get when it returns, in trio and in asyncio."""
 
 import asyncio
+import logging
 from functools import partial
 
 import pytest
@@ -188,3 +189,30 @@ async def test_call_that_begins_during_a_run_in_its_own_process_runs_the_job_aga
     migration = Migration(cluster, 5)
     await cluster.start("a", body, wait=25)
     assert migration.runs == ["a", "a"]
+
+
+@pytest.mark.long
+async def test_wait_for_a_long_run_is_logged_once(cluster, autojump_clock, caplog):
+    async def call(coordinator):
+        await gg.run_in_one(coordinator, "g", partial(cluster.sleep, 30), key="migration")
+
+    caplog.set_level(logging.INFO, "gossipgroups")
+    for host in "ab":
+        await cluster.start(host, call, wait=15)
+    await trio.sleep(15)
+    assert caplog.text.count("is waiting: it runs on another member") == 1
+
+
+async def test_call_on_demand_does_not_wait_for_a_member_that_calls_regularly(cluster, autojump_clock):
+    async def run(host):
+        runs.append(host)
+
+    async def call(times, coordinator):
+        for _ in range(times):
+            await gg.run_in_one(coordinator, "g", partial(run, coordinator.member_id), key="report")
+            await cluster.sleep(20)
+
+    runs = []
+    await cluster.start("a", partial(call, 3), wait=50)
+    await cluster.start("b", partial(call, 1), wait=3)
+    assert runs == ["a", "a", "a", "b"]
