@@ -7,7 +7,9 @@ from importlib.util import find_spec
 from types import TracebackType
 
 REQUIREMENTS = {
-    **dict.fromkeys(("cryptography", "msgpack", "trio", "click", "matplotlib", "rich"), "-e '.[sims]'"),
+    **dict.fromkeys(
+        ("cronsim", "cryptography", "msgpack", "trio", "click", "matplotlib", "rich"), "-e '.[sims]'"
+    ),
     "hypothesis": "-e '.[sims,testing]'",
     **dict.fromkeys(("httpx2", "uvicorn"), "-e '.[calling,sims]'"),
     "tooz": "-e '.[sims,tooz]'",

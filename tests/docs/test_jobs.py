@@ -1,6 +1,7 @@
 """Runs the listings of the guide to jobs that need a signal or a surrounding program."""
 
 import signal
+from datetime import datetime
 
 import pytest
 
@@ -18,12 +19,27 @@ def save_listing(name, folder):
     (folder / name).write_text(program, encoding="utf-8")
 
 
-def test_sigterm_hands_the_single_job_over(tmp_path):
+def test_sigterm_hands_the_periodic_job_over_without_a_repeated_tick(tmp_path):
     save_listing("reminders.py", tmp_path)
-    sent = ["sending the reminders that are due"]
     with terminal(["python", "reminders.py", "old"], tmp_path) as (old, old_lines):
-        wait_until(lambda: old_lines() == sent, old_lines)
+        wait_until(old_lines, old_lines)
         with terminal(["python", "reminders.py", "new"], tmp_path) as (_, new_lines):
+            with get_coordinator("gossip://") as observer:
+                observer.views("workers", min_members=2).get(LIMIT)
+            old.terminate()
+            assert old.wait(LIMIT) == -signal.SIGTERM
+            wait_until(new_lines, new_lines)
+    ticks = [datetime.fromisoformat(line.partition(" at ")[2]) for line in old_lines() + new_lines()]
+    assert ticks == sorted(set(ticks))
+    assert all(tick.second % 2 == 0 for tick in ticks)
+
+
+def test_sigterm_hands_the_single_job_over(tmp_path):
+    save_listing("relay.py", tmp_path)
+    sent = ["relaying the outbox"]
+    with terminal(["python", "relay.py", "old"], tmp_path) as (old, old_lines):
+        wait_until(lambda: old_lines() == sent, old_lines)
+        with terminal(["python", "relay.py", "new"], tmp_path) as (_, new_lines):
             with get_coordinator("gossip://") as observer:
                 observer.views("workers", min_members=2).get(LIMIT)
             assert new_lines() == []

@@ -1,4 +1,4 @@
-"""Holds the nightly job of the guide to jobs to each row of its table."""
+"""Checks the manual's recipe for making up missed nights."""
 
 import asyncio
 import sqlite3

@@ -75,16 +75,19 @@ def save_worker_with(job, folder):
     (folder / "worker.py").write_text(program, encoding="utf-8")
 
 
-def test_second_worker_takes_the_single_job_over(tmp_path):
+def test_second_worker_takes_the_periodic_job_over(tmp_path):
+    def ticks_in(lines):
+        return [line for line in lines if line.startswith("sending the reminders due at 2")]
+
     save_worker_with(SINGLE_JOB, tmp_path)
     (alice_command, _), (bob_command, bob_shown) = sessions_of(README)
 
     with terminal(alice_command, tmp_path) as (alice, alice_lines):
-        wait_until(lambda: "scheduling" in alice_lines(), alice_lines)
+        wait_until(lambda: ticks_in(alice_lines()), alice_lines)
         with terminal(bob_command, tmp_path) as (_, bob_lines):
             wait_for_lines(bob_lines, bob_shown)
             alice.kill()
-            wait_until(lambda: "scheduling" in bob_lines(), bob_lines)
+            wait_until(lambda: ticks_in(bob_lines()), bob_lines)
 
 
 def test_two_workers_share_the_shards_as_the_command_line_page_shows(tmp_path):

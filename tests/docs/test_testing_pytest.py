@@ -37,7 +37,7 @@ def test_tests_pass_in_parallel_and_ignore_the_environment(tmp_path, own_runtime
             (tmp_path / block.code.split()[1]).write_text(block.code, "utf-8")
     shutil.copy(tmp_path / "test_service.py", tmp_path / "test_service_again.py")  # a second lifespan
     (tmp_path / "test_bystander.py").write_text(BYSTANDER, "utf-8")
-    shutil.copy(ROOT / "tests" / "servers" / "reminders.py", tmp_path)
+    shutil.copy(ROOT / "tests" / "servers" / "outbox.py", tmp_path)
     environment = {
         "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
         "PYTEST_ADDOPTS": "-p pytest_asyncio.plugin -p xdist.plugin",

@@ -37,7 +37,7 @@ class Site:
         for group in ("workers", "agents"):
             peer.watch_join_group(group, lambda event: self.joined.add(pid_of(event)))
             peer.watch_leave_group(group, lambda event: self.reasons.update({pid_of(event): event.reason}))
-        shutil.copy(Path(__file__).with_name("reminders.py"), directory)
+        shutil.copy(Path(__file__).with_name("outbox.py"), directory)
         self.write("notes", "")
         self.env = {
             **{

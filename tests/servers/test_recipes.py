@@ -50,7 +50,7 @@ worker_enable_remote_control = False
 @pytest.mark.parametrize("worker_class", ["sync", "gthread --preload", "gevent"])
 def test_gunicorn(site, worker_class):
     needs("gunicorn", *(["gevent"] if "gevent" in worker_class else []))
-    command = gunicorn(site, f"--worker-class {worker_class} reminders:application")
+    command = gunicorn(site, f"--worker-class {worker_class} outbox:application")
     site.start(command, ["background.py", "gunicorn.conf.py"], workers=2)
     if OUTAGE or worker_class == "gevent":
         site.replace_workers_without_seed(site.hang_up, site.request)
@@ -63,13 +63,13 @@ def test_gunicorn_master_may_import_the_library(site, monkeypatch):
     needs("gunicorn")
     recipe = f"from gossipgroups import get_coordinator\n{RECIPES['gunicorn.conf.py']}"
     monkeypatch.setitem(RECIPES, "gunicorn.conf.py", recipe)
-    site.start(gunicorn(site, "reminders:application"), ["background.py", "gunicorn.conf.py"], workers=2)
+    site.start(gunicorn(site, "outbox:application"), ["background.py", "gunicorn.conf.py"], workers=2)
     site.shut_down_and_check()
 
 
 def test_gunicorn_with_uvicorn_worker(site):
     needs("gunicorn", "uvicorn_worker")
-    command = gunicorn(site, "--worker-class uvicorn_worker.UvicornWorker reminders:asgi_application")
+    command = gunicorn(site, "--worker-class uvicorn_worker.UvicornWorker outbox:asgi_application")
     site.start(command, ["background.py", "gunicorn.conf.py"], workers=2)
     site.wait(lambda: site.log.count("startup complete") == 2)  # uvicorn now handles the signals
     site.write("second-sigterm", "")  # as gunicorn 23 sends at a reload
@@ -101,7 +101,7 @@ def test_parent_of_a_reloader_gives_up_the_job(site, framework):
         "import background, pathlib, time\nbackground.start()\n"
         "while not pathlib.Path('notes').read_text(): time.sleep(0.05)\n"
     )
-    site.write("settings.py", f"import django\n{start}{DJANGO_SETTINGS.replace('wsgi.', 'reminders.')}")
+    site.write("settings.py", f"import django\n{start}{DJANGO_SETTINGS.replace('wsgi.', 'outbox.')}")
     site.write("app.py", f"import flask\n{start}flask.Flask('app').run(debug=True, port={site.port})")
     site.launch(
         f"django runserver 127.0.0.1:{site.port}" if framework == "django" else "app", ["background.py"]
@@ -133,7 +133,7 @@ def test_flask_reloader(site):
     site.request()
 
     def edit():  # as for Django
-        site.wait(lambda: "reloading" in site.log or (site.directory / "reminders.py").touch())
+        site.wait(lambda: "reloading" in site.log or (site.directory / "outbox.py").touch())
 
     site.replace_workers(edit)
     assert site.server.pid not in site.workers
@@ -168,7 +168,7 @@ def test_django_in_uwsgi(site):
         site.shut_down_and_check()
 
 
-START = "import background\nfrom reminders import application\nbackground.start()"
+START = "import background\nfrom outbox import application\nbackground.start()"
 POSTFORK = "import uwsgi\nuwsgi.post_fork_hook = background.start"
 
 
@@ -192,7 +192,7 @@ def test_uwsgi_setup_that_cannot_work_is_refused(site, options, fix):
     [
         ("--module app --threads 2", START),
         ("--module app --master -T", START.replace("background.start()", POSTFORK)),
-        ("--module reminders --master --mule=app.py", f"{START}\nimport time\nwhile True: time.sleep(1)"),
+        ("--module outbox --master --mule=app.py", f"{START}\nimport time\nwhile True: time.sleep(1)"),
     ],
     ids=["single process", "postfork hook", "mule"],
 )

@@ -50,14 +50,14 @@ class Obstacles:
         claim = self._claimant.claim
         self._was_member |= eligibility.is_member
         self._had_enough_callers |= len(others) + 1 >= self._job.min_members
+        is_single_call = application.has_calls and self._job.shards is None
         if ending := claim.stopping | application.ending:
             cause = _why_not_ended(application.unreleased)
             yield Obstacle(cause, ending, is_per_shard=True, topic="cancelled")
         elif application.has_calls and (blockage := self._why_blocked(others, eligibility)):
             yield Obstacle(blockage, claim.waiting)
-        elif application.has_calls and self._job.shards is None and not claim.running:
-            if any(other.claim.running for other in others):
-                yield Obstacle("it runs on another member", is_expected=True)
+        elif is_single_call and not claim.running and any(other.claim.running for other in others):
+            yield Obstacle("it runs on another member", is_expected=True)
         if claim.penalty_cause == SLOW and application.has_calls:
             yield Obstacle(
                 "this process was repeatedly too slow to start it, so other members go first until it stays "

@@ -21,7 +21,7 @@ def begin():
     note("started")
 
 
-def send_reminders(stop):
+def relay_outbox(stop):
     begin()
     stop.wait()
     if os.path.exists("second-sigterm"):
@@ -30,7 +30,7 @@ def send_reminders(stop):
     note("cleaned")
 
 
-async def send_reminders_async():
+async def relay_outbox_async():
     begin()
     try:
         await asyncio.Event().wait()
