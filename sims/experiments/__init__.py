@@ -21,6 +21,7 @@ NAMES = (
     "deployment",
     "large_job",
     "rollout",
+    "periodic",
     "updates",
     "detection",
     "regions",

@@ -6,14 +6,16 @@ import asyncio
 import json
 import os
 import sys
+import time
 import traceback
 from collections.abc import Coroutine
 from contextlib import AsyncExitStack
+from datetime import datetime
 from importlib import import_module
 from pathlib import Path
 from typing import Any
 
-from gossipgroups import KeySet, get_coordinator, run_keys, run_shards
+from gossipgroups import KeySet, get_coordinator, run_every, run_keys, run_shards
 from sims.interfaces.baselines import LOOPBACK, kinship_config
 from sims.interfaces.hosts import CAPABILITIES, url_of
 from sims.processes.cluster import WORKER_TIMEOUT
@@ -53,6 +55,7 @@ class Services:
         self._stack = AsyncExitStack()
         self._tasks: list[asyncio.Task[object]] = []
         self._count = 0
+        self._delays: list[tuple[float, float]] = []
         self._has_counted = asyncio.Event()
 
     def _start_task(self, coroutine: Coroutine[Any, Any, object]) -> None:
@@ -112,6 +115,18 @@ class Services:
             self._start_task(run_shards(self._coordinator, group, count, job))
         else:
             self._start_task(run_keys(self._coordinator, group, KeySet(range(count)), job))
+
+    async def start_periodic_jobs(self, group: str, count: int, period: float) -> None:
+        async def job(tick: datetime) -> None:
+            self._delays.append((tick.timestamp(), time.time() - tick.timestamp()))
+
+        for number in range(count):
+            self._start_task(run_every(self._coordinator, group, period, job, key=f"job-{number}"))
+
+    async def take_delays(self) -> list[tuple[float, float]]:
+        """Return the tick of each periodic run since the last call, and the seconds until it began."""
+        delays, self._delays = self._delays, []
+        return delays
 
     async def cancel_job(self) -> None:
         task = self._tasks.pop()

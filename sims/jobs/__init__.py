@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from gossipgroups import Majority
 from sims.ageing.past import Past
 from sims.jobs.fleet import measures as fleet_measures
@@ -22,6 +24,7 @@ from sims.jobs.network import measures as network_measures
 from sims.jobs.network.cases import (
     Call,
     Cancel,
+    Cordon,
     Cut,
     End,
     Loss,
@@ -33,6 +36,9 @@ from sims.jobs.network.cases import (
     Start,
 )
 from sims.jobs.network.cluster import NetworkCluster
+from sims.jobs.periodic import guarantee
+from sims.jobs.periodic.cases import PeriodicCase, Upset
+from sims.jobs.periodic.trial import Trial
 from sims.jobs.plain import measures as plain_measures
 from sims.jobs.plain.cases import Case, Fault, Work
 from sims.jobs.plain.cluster import Cluster
@@ -44,8 +50,9 @@ from sims.jobs.share.cluster import ShareCluster
 __all__ = ["Case", "Fault", "Majority", "Work", "breaks", "check", "play"]
 __all__ += ["Distribute", "FleetCase", "Leave", "Outage", "Replace", "Restart", "Return", "Verify", "Wait"]
 __all__ += ["Drain", "Past", "Reweigh", "ShareCase", "Unstick"]
-__all__ += ["Call", "Cancel", "Cut", "End", "Loss", "Machine", "NetworkCase"]
+__all__ += ["Call", "Cancel", "Cordon", "Cut", "End", "Loss", "Machine", "NetworkCase"]
 __all__ += ["Reload", "Split", "Stall", "Start"]
+__all__ += ["PeriodicCase", "Upset", "check_ticks"]
 
 
 def play(case: Case) -> tuple[Cluster, dict[str, Reading]]:
@@ -66,9 +73,19 @@ def play(case: Case) -> tuple[Cluster, dict[str, Reading]]:
 def check(case: Case) -> Cluster:
     """Play a case, and return its history. Each broken measure starts a line of the `AssertionError`."""
     cluster, readings = play(case)
-    if broken := [str(reading) for reading in readings.values() if reading.ratio > 1]:
-        raise AssertionError("\n".join([*broken, f"check({case})"]))
+    _require(readings.values(), f"check({case})")
     return cluster
+
+
+def check_ticks(case: PeriodicCase) -> Trial:
+    """Like `check`, for a periodic job."""
+    _require(guarantee.measure(trial := Trial(case).play()), f"check_ticks({case})")
+    return trial
+
+
+def _require(readings: Iterable[Reading], call: str) -> None:
+    if broken := [str(reading) for reading in readings if reading.ratio > 1]:
+        raise AssertionError("\n".join([*broken, call]))
 
 
 def breaks(case: Case, measure: str) -> bool:

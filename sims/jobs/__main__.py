@@ -19,7 +19,7 @@ from sims.jobs.search import Finding, try_seed
 from sims.processes.progress import open_progress
 from sims.scripts.command import on_interrupt, resume_advice
 
-CPU_SECONDS = {"plain": 1.0, "share": 1.5, "fleet": 4.0, "requests": 2.0, "network": 2.0}
+CPU_SECONDS = {"plain": 1.0, "share": 1.5, "fleet": 4.0, "requests": 2.0, "network": 2.0, "periodic": 2.0}
 """The rough cost of one schedule. A majority lease doubles it."""
 DEFAULT_CPU_SECONDS = 100
 
@@ -31,12 +31,13 @@ DEFAULT_CPU_SECONDS = 100
 @click.option("--share", is_flag=True, help="Add drains, slow loads and changing weights.")
 @click.option("--network", is_flag=True, help="Add partitions, firewalls, NAT, stalls and lost machines.")
 @click.option("--requests", is_flag=True, help="Check the guarantees of ask_owner instead.")
+@click.option("--periodic", is_flag=True, help="Check the guarantee of run_every instead.")
 @click.option("--majority", is_flag=True, help="Give the jobs a majority lease.")
 @options
 def main(first_seed: int, count: int | None, majority: bool, where: Where, **modes: bool) -> None:
     """Run the search."""
     mode, *others = [name for name, is_chosen in modes.items() if is_chosen] or ["plain"]
-    if others or (majority and mode in ("requests", "network")):
+    if others or (majority and mode in ("requests", "network", "periodic")):
         raise click.UsageError(f"--{mode} and --{[*others, 'majority'][0]} exclude each other; omit one")
     cost = CPU_SECONDS[mode] * (1 + majority)
     seeds = range(first_seed, first_seed + (count or int(DEFAULT_CPU_SECONDS / cost)))

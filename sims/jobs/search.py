@@ -15,6 +15,9 @@ from sims.jobs.fleet import cases as fleet
 from sims.jobs.network import draws as network
 from sims.jobs.network.cluster import NetworkCluster
 from sims.jobs.network.measures import count_excuses
+from sims.jobs.periodic import cases as periodic
+from sims.jobs.periodic import guarantee
+from sims.jobs.periodic.trial import Trial
 from sims.jobs.plain import cases as plain
 from sims.jobs.readings import Reading
 from sims.jobs.requests import schedules
@@ -45,6 +48,8 @@ def try_seed(seed: int, mode: str, *, has_majority: bool) -> Finding:
     try:
         if mode == "requests":
             _play_requests(finding)
+        elif mode == "periodic":
+            _play_periodic(finding)
         else:
             cases = {"plain": plain, "fleet": fleet, "share": share, "network": network}[mode]
             case = cases.draw(seed, has_majority=has_majority)
@@ -69,3 +74,9 @@ def _play_requests(finding: Finding) -> None:
     finding.tally = ledger.tally
     for rule, _, text in (line.partition(": ") for line in ledger.broken[:3]):
         finding.readings.append(Reading(rule, 1, 0, text))
+
+
+def _play_periodic(finding: Finding) -> None:
+    case = periodic.draw(finding.seed)
+    finding.scenario, finding.schedule = periodic.scenario_of(finding.seed), f"check_ticks({case})"
+    finding.readings = [one._replace(detail=str(one.detail)) for one in guarantee.measure(Trial(case).play())]

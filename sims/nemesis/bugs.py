@@ -6,7 +6,7 @@ import shutil
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from sims.nemesis.checks import Check, jobs, membership, processes, quorum, requests, settling
+from sims.nemesis.checks import Check, jobs, membership, processes, quorum, requests, settling, ticks
 from sims.nemesis.settings import Settings
 from sims.processes.cluster import ROOT
 
@@ -56,6 +56,7 @@ _REPORTS = "protocol/convergence/reports.py"
 _OPERATIONS = "protocol/convergence/operations.py"
 _ANSWERER = "protocol/messaging/answerer.py"
 _CLAIMANT = "jobs/rules/claimant.py"
+_TICKS = "jobs/rules/ticks.py"
 _LOCAL_JOB = "jobs/runtime/local_job.py"
 _EMIT_LEAVE = "self._emit_leave(old, converged, self._reason(old))"
 
@@ -206,6 +207,14 @@ _BUGS = [
         replace(_under("slow_load", length=4, gap=8), max_load=5),
     ),
     Bug(
+        ticks.ticks_once,
+        "callers do not learn the last tick",
+        _TICKS,
+        "self._last = max(self._last, ticks.last)",
+        "pass",
+        _under("terminate"),
+    ),
+    Bug(
         requests.at_most_once,
         "a retransmission counts as a new request",
         _ANSWERER,
@@ -307,6 +316,14 @@ _BUGS = [
         _LOCAL_JOB,
         "offer.is_ready |= ",
         "offer.is_ready &= ",
+        _SETTLING,
+    ),
+    Bug(
+        ticks.final_ticks,
+        "a tick waits for a write that nobody makes",
+        _TICKS,
+        "own.converged >= self._check",
+        "own.converged > self._check",
         _SETTLING,
     ),
 ]

@@ -23,6 +23,8 @@ KEYS = [f"k{number}" for number in range(6)]
 PARTS: dict[str, Sequence[Part]] = {job: KEYS if job == KEYED else range(SHARDS[job]) for job in SHARDS}
 MAX_CLEANUP = 0.3
 """Seconds that a job's cleanup takes at most."""
+PERIODIC, PERIOD = "periodic", 3
+"""The key of the periodic job, and its seconds. Only workers of this release call for it."""
 
 APIS = "trio", "asyncio", "threads"
 GRACEFUL_FAULTS = "terminate", "drain", "surge"
@@ -33,6 +35,7 @@ QUORUM_VERSION = 9
 """The first `Settings.version` in which jobs without a majority lease run once through network faults."""
 MIXED_QUORUM_VERSION = 10
 """The first in which that also holds for the workers on `OLD_RELEASE`."""
+PERIODIC_VERSION = 11
 LONG_CUT = 40.0
 """Seconds in which the others declare a host dead, outwait its claims, and take its shards."""
 OLD_SEEDS = 2
@@ -78,10 +81,11 @@ class Settings:
     """The longest time that a shard normally takes to load."""
     pace: float = 0.5
     """The typical time between a worker's changes to one group, and between its requests to one job."""
-    version: int = 10
+    version: int = 11
     """The version of the workload. In 1, which 0.6.0 ran, there are no directories, and old workers have no
     `Share`. Hosted members came with 3. Old workers have both since 4. They run 0.8.0 in 5, 0.9.0 in 6,
-    0.10.0 in 7, 0.11.0 in 8 and 9, and 0.12.0 since 10. Long cuts and seeds without jobs came with 9."""
+    0.10.0 in 7, 0.11.0 in 8 and 9, and 0.12.0 since 10. Long cuts and seeds without jobs came with 9, and the
+    periodic job with 11."""
 
     @property
     def max_callers(self) -> int:

@@ -20,6 +20,7 @@ ACTIVITY = {
     "event": "events",
     DIRECTORY: "slow callbacks of watch_group",
     "run": "job runs",
+    "tick": "ticks",
     "ask": "requests",
 }
 _VALUE = r"(?:(?<!\w)'[^']*'|\d+(?:[.:]\d+)*)"

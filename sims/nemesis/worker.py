@@ -23,7 +23,7 @@ import trio
 
 import gossipgroups
 from sims.nemesis.journal import Journal
-from sims.nemesis.settings import CHURN, KEYED, KEYS, SHARDS, WORK, Role, Settings
+from sims.nemesis.settings import CHURN, KEYED, KEYS, PERIOD, PERIODIC, SHARDS, WORK, Role, Settings
 from sims.nemesis.store import Rejected
 from sims.nemesis.workload import Planned, Task, Workload
 
@@ -42,6 +42,9 @@ class AsyncWorker(Workload):
             await gossipgroups.run_keys(self.coordinator, WORK, keys, run_part, **options)
         else:
             await gossipgroups.run_shards(self.coordinator, WORK, SHARDS[job], run_part, **options)
+
+    async def call_periodic_job(self) -> None:
+        await gossipgroups.run_every(self.coordinator, WORK, PERIOD, self.run_tick, key=PERIODIC)
 
     async def follow_events(self) -> None:
         async with self.coordinator.events(buffer=EVENT_BUFFER) as events:
@@ -137,6 +140,10 @@ class ThreadWorker(Workload):
             gossipgroups.start_keys(self.coordinator, WORK, keys, run_part, **options).get()
         else:
             gossipgroups.start_shards(self.coordinator, WORK, SHARDS[job], run_part, **options).get()
+
+    async def call_periodic_job(self) -> None:
+        run_tick = partial(_drive, self.run_tick)
+        gossipgroups.start_every(self.coordinator, WORK, PERIOD, run_tick, key=PERIODIC).get()
 
     async def follow_events(self) -> None:
         with self.coordinator.events(buffer=EVENT_BUFFER) as events:

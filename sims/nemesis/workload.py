@@ -12,6 +12,7 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AsyncExitStack, suppress
+from datetime import datetime
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -108,6 +109,10 @@ class Workload(ABC):
         """Have the library call `run_part` for this worker's parts of a job, until they are drained."""
 
     @abstractmethod
+    async def call_periodic_job(self) -> None:
+        """Have the library call `run_tick` for the ticks that this worker gets."""
+
+    @abstractmethod
     async def follow_events(self) -> None:
         """Pass every event to `record_event`."""
 
@@ -141,6 +146,7 @@ class Workload(ABC):
             *(partial(self._change, group) for group in GROUPS if group != WORK or self.role.has_jobs),
             *(partial(self._host, group) for group in GROUPS),
             *(partial(task, job) for task in (self._take_part, self._route) for job in self._shares),
+            *([self.call_periodic_job] if self.role.has_jobs and not self.role.is_old else []),
         ]
 
     def _new_id(self) -> str:
@@ -353,6 +359,14 @@ class Workload(ABC):
                 await self.clean_up(MAX_CLEANUP * self._random.choice([0, 0.5, 1]))
             finally:  # in asyncio, a job that has raised can still be cancelled during its cleanup
                 self.journal.write("ended", run=run)
+
+    async def run_tick(self, tick: datetime, stop: threading.Event | None = None) -> None:
+        """Record the start of a periodic run, and its end unless it is cancelled."""
+        run = self._new_id()
+        self.journal.write("tick", run=run, tick=tick.timestamp())
+        await self.sleep(MAX_CLEANUP * self._random.choice([0, 0.5, 1]))
+        if stop is None or not stop.is_set():
+            self.journal.write("ticked", run=run)
 
     # Requests.
 

@@ -14,6 +14,7 @@ REQUIREMENTS = {
     **dict.fromkeys(("httpx2", "uvicorn"), "-e '.[calling,sims]'"),
     "tooz": "-e '.[sims,tooz]'",
     **dict.fromkeys(("prometheus_client", "starlette"), "-e '.[sims,web]'"),
+    "apscheduler": "'apscheduler~=3.11'",
     "atheris": "atheris",
     "kinship": "kinship",
     "redis": "redis",

@@ -242,10 +242,15 @@ def test_panel_of_drops_omits_series_at_zero(tmp_path):
         ({'group_shards{group="g", state="ended", ': "4x20"}, 16, "WorkEnded"),
         ({'cordon{kind="host", name="192.0.2.8", ': "1x730"}, 721, "CordonForgotten"),
         ({'cordon{kind="host", name="192.0.2.8", ': "1x730"}, 700, None),
+        ({'next_tick_timestamp_seconds{group="g", key="k", ': "600x20"}, 16, "TickOverdue"),
+        ({'next_tick_timestamp_seconds{group="g", key="k", ': "600x20"}, 14, None),
+        ({'last_tick_timestamp_seconds{group="g", key="k", outcome="raised", ': "0x20"}, 16, "TickFailed"),
+        ({'last_tick_timestamp_seconds{group="g", key="k", outcome="returned", ': "0x20"}, 16, None),
     ],
     ids=[
         *("one job goes", "its group goes too", "a migration ends", "finite jobs come and go", "a restart"),
         *("all keys raise", "one key raises", "a key returns", "shards return", "old cordon", "new cordon"),
+        *("an overdue tick", "a late tick", "a tick raised", "a tick returned"),
     ],
 )
 def test_work_that_is_not_done_fires_its_alert(values, minute, alert, tmp_path):

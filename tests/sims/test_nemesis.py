@@ -58,6 +58,8 @@ class Script:
             runs = [self.run(30, None, "a", job, part) for part in parts]
             for name in "ab":
                 self.route(50, name, runs[0])
+        for time in range(30, END, 3):
+            self.tick(time, "a", time)
         self.add(END, NEMESIS, "end")
 
     def add(self, time, author, kind, **fields):
@@ -85,6 +87,13 @@ class Script:
         if ended is not None:
             self.add(ended, author, "ended", run=run)
         return self.add(began, author, "run", run=run, job=job, part=part, token=token or began)
+
+    def tick(self, time, author, tick):
+        self.add(time, author, "tick", run=f"tick {time}", tick=tick)
+        self.add(time + 0.1, author, "ticked", run=f"tick {time}")
+
+    def drop_ticks(self, start, end):
+        self.lines = [line for line in self.lines if not (line.kind == "tick" and start <= line.time <= end)]
 
     def route(self, time, author, run, seconds=0):
         request = f"{author} {run.job} {time}"
@@ -177,6 +186,8 @@ BREACHES = {
     "token_order": lambda s: s.run(10, 20, "b", token=99),
     "drains": lambda s: s.add(10, "c", "drain", wait=0, deadline=1),
     "readiness": lambda s: (s.run(2, 9, "b"), s.edit(2, "b", "read", ready=[])),
+    "ticks_once": lambda s: s.tick(34, "b", 33),
+    "final_ticks": lambda s: s.drop_ticks(50, END),
     "at_most_once": lambda s: s.lines.append(next(line for line in s.lines if line.kind == "serve")),
     "true_outcomes": lambda s: s.edit(50, "b", "asked", may_have_run=False),
     "timeouts": lambda s: s.edit(50, "b", "asked", time=56),
@@ -216,6 +227,9 @@ EXCUSES = [
     ("takeovers", lambda s: s.fault(27, 39, "loss")),
     ("majority_lease", lambda s: s.pause(25, 30.5, "b")),
     ("token_order", lambda s: s.fault(5, 15, "clock")),
+    ("ticks_once", lambda s: s.fault(32, 33, "isolate")),
+    ("ticks_once", lambda s: (s.fault(32, 33, "clock"), s.edit(32, NEMESIS, "fault", text="b by -3600 s"))),
+    ("final_ticks", lambda s: s.lines[0].settings.update(version=10)),
     ("convergence", lambda s: s.edit(9, "c", "read", alive=["c"])),
     ("dead_stay_gone", lambda s: s.pause(24, 43, "b")),
     ("timeouts", lambda s: s.pause(51, 55, "b")),
@@ -237,6 +251,22 @@ def stall(script):
 def test_breach_fails_only_its_own_check(check):
     verdict = judge(BREACHES[check.__name__])
     assert (verdict.outcome, list(verdict.violations)) == (Outcome.VIOLATED, [check])
+
+
+@pytest.mark.parametrize(
+    "edit",
+    [
+        lambda s: (
+            s.tick(34, "b", 33),
+            s.fault(32, 33, "clock"),
+            s.edit(32, NEMESIS, "fault", text="b by -20 s"),
+        ),
+        lambda s: (s.drop_ticks(35, 43), s.fault(34, 36, "terminate")),
+    ],
+    ids=["repeated with a skewed clock", "skipped in a restart"],
+)
+def test_mild_fault_excuses_no_wrong_tick(edit):
+    assert [check.__name__ for check in judge(edit).violations] == ["ticks_once"]
 
 
 def test_old_workers_that_have_quorums_must_run_a_job_once():

@@ -167,6 +167,7 @@ SEARCHES: dict[str, Search] = {
     "explorer-fleet": _explorer("--fleet", 20),
     "jobs-network": _jobs("--network", 27),
     "calls": _property("tests/calling/test_schedules.py", "GOSSIPGROUPS_CALL_SCHEDULES", 30),
+    "jobs-periodic": _jobs("--periodic", 20),
     "jobs-fleet": _jobs("--fleet", 12),
     "directories": _property("tests/conformance/test_directories.py", "GOSSIPGROUPS_DIRECTORIES", 10),
     "jobs-share-majority": _jobs("--share --majority", 15),

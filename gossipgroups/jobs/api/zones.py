@@ -17,5 +17,5 @@ def find_zone(zone: str | tzinfo) -> tzinfo:
         names = {name.lower(): name for name in available_timezones()}
     if isinstance(zone, str) and (name := names.get(zone.strip().lower())):
         return ZoneInfo(name)
-    fix = suggestion(zone, names) if names else "; this machine has no zones, so install tzdata"
+    fix = suggestion(zone, names.values()) if names else "; this machine has no zones, so install tzdata"
     raise InvalidValue(f"'zone' must be a time zone such as 'Europe/Berlin', got {shortened(zone)}{fix}")

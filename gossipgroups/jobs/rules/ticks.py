@@ -89,7 +89,7 @@ class Ticker:
         first = self._after(self._floor)
         self._run, self._check, self.due = _Run(tick, now + SHOW_AFTER), None, None
         self.deadline = min(self.deadline, self._run.show_at)
-        return first if first < tick else None
+        return first if first < tick and self._last.tick else None  # a cold start may take several ticks
 
     def finish(self, *, has_raised: bool, version: int, now: float) -> None:
         """Note the end of the run. As in cron, an exception ends its tick. `version` is the claim's."""

@@ -1,4 +1,4 @@
-"""The CPU time of three processes, when the third joins a job and leaves it.
+"""The CPU time of three processes, when the third joins a job and leaves it, and the delay of ticks.
 
 The floor divides the parts by kinship's rendezvous hashing in each member, and starts and cancels one
 member's share of asyncio tasks.
@@ -7,21 +7,24 @@ member's share of asyncio tasks.
 from __future__ import annotations
 
 import asyncio
+import time
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from importlib import import_module
-from itertools import cycle, product
+from itertools import chain, cycle, product
 
 from gossipgroups import KeySet, get_coordinator, runners
 from sims.interfaces.hosts import url_of
 from sims.interfaces.peer import Peer
-from sims.interfaces.rows import CPU, Row
+from sims.interfaces.rows import CPU, ELAPSED, Row
 from sims.interfaces.services import Services
 from sims.interfaces.subjects.idle import start_cluster
 from sims.interfaces.timing import Extent, compare, cpu_time_of, looped, time_once, wait_until
 
 MEMBERS = ("alice", "bob", "carol")
 FLOOR = "hashing and tasks (floor)"
+PERIOD = 3.0
 TOLERANCE = 0.25
 """By which a member's share may differ from an equal one. A job balances shards, not keys."""
 
@@ -97,9 +100,43 @@ def _measure_job(kind: str, count: int, rounds: int) -> Iterator[Row]:
             yield _compare_runners(seed, count, rounds)
 
 
+async def _time_floor(count: int) -> float:
+    """Return how late the last of some asyncio tasks wakes up, when all sleep until the same moment."""
+
+    async def sleep() -> float:
+        await asyncio.sleep(due - time.time())
+        return time.time() - due
+
+    due = time.time() + 0.1
+    return max(await asyncio.gather(*(sleep() for _ in range(count))))
+
+
+def _measure_ticks(count: int, rounds: int) -> Row:
+    """All the jobs tick at the same moment, which is the worst case."""
+    delays: defaultdict[float, list[float]] = defaultdict(list)
+
+    def read_latest_starts() -> list[float]:
+        for tick, delay in chain.from_iterable(peer.call(Services.take_delays) for peer in peers):
+            delays[tick].append(delay)
+        # The first complete tick may have waited for the jobs to spread.
+        return [max(delays[tick]) for tick in sorted(delays) if len(delays[tick]) == count][1:]
+
+    with ExitStack() as stack:
+        _, peers = start_cluster(stack, len(MEMBERS))
+        for peer in peers:
+            peer.call(Services.start_periodic_jobs, "all", count, PERIOD)
+        for done in range(rounds):
+            wait_until(lambda: len(read_latest_starts()) > done, "a tick of all jobs", interval=0.7)  # noqa: B023
+        latest = read_latest_starts()[:rounds]
+    floor = [asyncio.run(_time_floor(count)) for _ in latest]
+    what = f"from a tick to the last start of {count} periodic jobs"
+    return Row(what, ELAPSED, latest, "asyncio.sleep (floor)", floor)
+
+
 def measure(extent: Extent) -> Iterator[Row]:
     """Each change is made once, because it takes seconds."""
     shards, keys = extent.choose((64, 1000), (256, 10_000), (1024, 30_000))
     yield from _measure_job("shards", shards, extent.rounds)
     yield from _measure_job("keys", keys, extent.rounds)
     yield _compare_replacements(keys, extent.rounds)
+    yield _measure_ticks(extent.choose(10, 100, 300), extent.rounds)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from sims.nemesis.checks import jobs, membership, processes, quorum, requests, settling
+from sims.nemesis.checks import jobs, membership, processes, quorum, requests, settling, ticks
 from sims.nemesis.history import History, Violation
 
 Check = Callable[[History], Iterator[Violation]]
@@ -34,6 +34,7 @@ TIMED: list[Check] = [
     jobs.token_order,
     jobs.drains,
     jobs.readiness,
+    ticks.ticks_once,
     requests.timeouts,
     requests.handover,
     processes.stops,
@@ -46,6 +47,7 @@ SETTLING: list[Check] = [
     settling.final_directories,
     settling.final_owners,
     settling.final_service,
+    ticks.final_ticks,
 ]
 """These describe the end of a history, which lasts until they hold."""
 CHECKS = UNTIMED + TIMED + SETTLING

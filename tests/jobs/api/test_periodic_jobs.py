@@ -1,0 +1,214 @@
+"""`run_every` and `start_every`. `sims.jobs --periodic` searches the guarantee under random faults."""
+
+import time
+from datetime import UTC, datetime, timedelta
+from functools import partial
+from zoneinfo import ZoneInfo
+
+import pytest
+import trio
+import trio.lowlevel
+
+import gossipgroups as gg
+from gossipgroups.cli.check.jobs import diagnose_work
+from gossipgroups.jobs.rows import job_rows
+from gossipgroups.jobs.text import summarise
+from gossipgroups.testing import SimulatedNetwork
+from gossipgroups.testing.clocks import WALL_TIME_AT_ZERO
+from gossipgroups.web import CoordinatorCollector
+from tests.jobs.api.simulated_cluster import HOSTS, SLOW, warnings_in
+
+
+class Reports:
+    """A periodic job. `begun` and `done` have the host and the virtual time of each run's tick."""
+
+    def __init__(self, cluster, schedule=20, seconds=1, **options):
+        self.begun, self.done, self.error = [], [], None
+        self._cluster, self._schedule, self._seconds, self._options = cluster, schedule, seconds, options
+
+    async def _write(self, host, tick):
+        self.begun.append(run := (host, tick.timestamp() - WALL_TIME_AT_ZERO))
+        await self._cluster.sleep(self._seconds)
+        if self.error is not None:
+            raise self.error
+        self.done.append(run)
+
+    async def call(self, coordinator):
+        write = partial(self._write, coordinator.member_id)
+        await gg.run_every(coordinator, "g", self._schedule, write, key="report", **self._options)
+
+    async def start(self, hosts=HOSTS, **options):
+        for host in hosts:
+            await self._cluster.start(host, self.call, wait=0.5, **options)
+
+    async def stop(self, host):
+        await self._cluster.processes.stop(host).exited.wait()
+
+
+def ticks(runs):
+    return [tick for _, tick in runs]
+
+
+def listing(cluster, host):
+    _, (row,) = job_rows(cluster.coordinators[host]._handle.snapshot)
+    return summarise(row)
+
+
+async def test_rollouts_neither_repeat_nor_skip_a_tick(cluster, autojump_clock, caplog):
+    reports = Reports(cluster, 10)
+    await reports.start()
+    for host in HOSTS * 2:
+        await trio.sleep(6.5)
+        await reports.stop(host)
+        await reports.start([host])
+    await trio.sleep_until(55)
+    assert ticks(reports.begun) == ticks(reports.done) == [10, 20, 30, 40, 50]
+    assert warnings_in(caplog) == []
+
+
+@pytest.mark.parametrize(("seconds", "runs"), [(3, 1), (8, 2)])
+async def test_stop_lets_a_short_run_finish_and_hands_a_long_one_over(cluster, autojump_clock, seconds, runs):
+    reports = Reports(cluster, 20, seconds)
+    await reports.start()
+    await trio.sleep_until(20.5)
+    await reports.stop(reports.begun[0][0])
+    await trio.sleep_until(39)
+    assert (ticks(reports.begun), ticks(reports.done)) == ([20] * runs, [20])
+
+
+async def test_tick_that_passes_during_a_takeover_runs_late(cluster, autojump_clock):
+    reports = Reports(cluster, 40)
+    await reports.start()
+    await trio.sleep_until(75)
+    cluster.processes.kill(reports.begun[0][0], silent=True)
+    await trio.sleep_until(115)
+    assert ticks(reports.done) == [40, 80]
+
+
+async def test_exception_ends_its_tick_and_shows_everywhere(cluster, autojump_clock, caplog):
+    reports = Reports(cluster)
+    reports.error = ConnectionError("the mail server is down")
+    await reports.start()
+    await trio.sleep_until(15)
+    assert listing(cluster, "a")["state"] == "scheduled"
+    await trio.sleep_until(35)
+    assert ticks(reports.begun) == [20]
+    assert sum(bool(record.exc_info) for record in caplog.records) == 1
+    for host in HOSTS:
+        coordinator = cluster.coordinators[host]
+        (shown,) = coordinator.stats()["ticks"]
+        last, following = WALL_TIME_AT_ZERO + 20, WALL_TIME_AT_ZERO + 40
+        assert (shown["last"], shown["outcome"], shown["next"]) == (last, "raised", following)
+        families = CoordinatorCollector(coordinator).collect()
+        samples = [sample for family in families for sample in family.samples if "_tick_" in sample.name]
+        assert [(sample.labels.get("outcome"), sample.value) for sample in samples] == [
+            ("raised", last),
+            (None, following),
+        ]
+        assert "2023-11-14 22:13:40 UTC, raised" in str(listing(cluster, host))
+        (finding,) = diagnose_work(coordinator._handle.snapshot)
+        assert "its last tick raised" in finding.text
+    reports.error = None
+    await trio.sleep_until(45)
+    assert ticks(reports.done) == [40]
+    assert reports.begun[0][0] != reports.begun[1][0]
+
+
+async def test_long_run_skips_ticks_with_a_warning(cluster, autojump_clock, caplog):
+    reports = Reports(cluster, 10, 25)
+    await reports.start()
+    await trio.sleep_until(62)
+    assert ticks(reports.begun) == [10, 30, 60]
+    assert {"outlasted two periods" in line for line in warnings_in(caplog)} == {True, False}
+    assert any("skips its ticks from 2023-11-14T22:13:40" in line for line in warnings_in(caplog))
+
+
+async def test_cold_start_that_takes_several_ticks_warns_of_nothing(cluster, autojump_clock, caplog):
+    reports = Reports(cluster, 0.5, 0)
+    await reports.start(bind="0.0.0.0:0")
+    await trio.sleep(10)
+    assert (len(reports.done) > 5, warnings_in(caplog)) == (True, [])
+
+
+@pytest.mark.long
+async def test_week_of_nights_with_a_deployment_each_day(cluster, autojump_clock):
+    berlin = ZoneInfo("Europe/Berlin")
+    start = datetime(2027, 3, 24, 12, tzinfo=berlin)  # the fourth night has no 02:30
+    offset = start.timestamp() - WALL_TIME_AT_ZERO
+    for host in HOSTS:
+        cluster.network.set_clock_offset(host, offset)
+    reports, config = Reports(cluster, "30 2 * * *", zone="Europe/Berlin"), SLOW.but(probe_period=3600)
+    await reports.start(config=config.but(seed_interval=36_000))
+    for day in range(7):
+        await trio.sleep(86_400)
+        await reports.stop(host := HOSTS[day % 3])
+        await reports.start([host], config=config.but(seed_interval=36_000))
+    nights = [datetime.fromtimestamp(tick + WALL_TIME_AT_ZERO, berlin) for tick in ticks(reports.begun)]
+    assert [f"{night:%d %H:%M}" for night in nights] == [
+        f"{day} {'03:00' if day == 28 else '02:30'}" for day in range(25, 32)
+    ]
+
+
+async def test_idle_periodic_job_sends_no_more_than_an_idle_single_job(autojump_clock):
+    async def count_bytes(offer):
+        async def program(host):
+            async with gg.open_coordinator(host, bind="0.0.0.0:7946", seeds=HOSTS) as coordinator:
+                coordinators.append(coordinator)
+                await coordinator.join_group("g", create=True)
+                await offer(coordinator)
+
+        coordinators, totals = [], []
+        with SimulatedNetwork(1, hosts=HOSTS) as network:
+            async with trio.open_nursery() as nursery:
+                for host in HOSTS:
+                    nursery.start_soon(network.run, host, program, host)
+                for _ in range(2):
+                    await trio.sleep(60)
+                    totals.append(sum(one.stats()["sent_bytes"] for one in coordinators))
+                nursery.cancel_scope.cancel()
+        return totals[1] - totals[0]
+
+    single = await count_bytes(lambda one: gg.run_in_one(one, "g", trio.sleep_forever))
+    periodic = await count_bytes(
+        lambda one: gg.run_every(one, "g", "@yearly", lambda tick: trio.lowlevel.checkpoint())
+    )
+    assert 0 < periodic <= single
+
+
+async def test_threads_run_each_tick_once_and_repeat_one_that_was_stopped(autojump_clock):
+    def write(tick, stop):
+        begun.append(tick)
+        if len(begun) == 2:
+            stop.wait()
+
+    def program(host):
+        with gg.get_coordinator("gossip://?bind=0.0.0.0:7946", host, seeds=HOSTS) as coordinator:
+            coordinators[host] = coordinator
+            coordinator.join_group("g", create=True).get()
+            with gg.start_every(coordinator, "g", timedelta(seconds=20), write, key="report"):
+                while len(begun) != 2 or gg.runners(coordinator, "g", key="report").get(0) != host:
+                    time.sleep(1)
+            time.sleep(1000)
+
+    begun, coordinators = [], {}
+    with SimulatedNetwork(1, hosts=HOSTS) as network:
+        async with trio.open_nursery() as nursery:
+            for host in HOSTS:
+                nursery.start_soon(network.run_threads, host, program, host)
+            await trio.sleep(65)
+            nursery.cancel_scope.cancel()
+    assert begun == [datetime.fromtimestamp(WALL_TIME_AT_ZERO + tick, UTC) for tick in (20, 40, 40, 60)]
+
+
+async def test_function_without_a_tick_is_refused_before_its_first_run(cluster, autojump_clock):
+    async def write():
+        pass
+
+    async def call(coordinator):
+        with pytest.raises(gg.InvalidValue, match="the tick"):
+            await gg.run_every(coordinator, "g", "@yearly", write)
+        refused.append(True)
+
+    refused = []
+    await cluster.start("a", call)
+    assert refused
