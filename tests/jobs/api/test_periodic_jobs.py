@@ -16,7 +16,7 @@ from gossipgroups.jobs.text import summarise
 from gossipgroups.testing import SimulatedNetwork
 from gossipgroups.testing.clocks import WALL_TIME_AT_ZERO
 from gossipgroups.web import CoordinatorCollector
-from tests.jobs.api.simulated_cluster import HOSTS, SLOW, warnings_in
+from tests.jobs.api.simulated_cluster import HOSTS, warnings_in
 
 
 class Reports:
@@ -131,25 +131,36 @@ async def test_cold_start_that_takes_several_ticks_warns_of_nothing(cluster, aut
 
 
 @pytest.mark.long
-async def test_week_of_nights_with_a_deployment_each_day(cluster, autojump_clock):
+async def test_week_of_nights_with_a_deployment_in_each(cluster, autojump_clock, caplog):
+    """As the manual advises, the clocks are set to skip each day."""
+
+    def set_clocks(moment):
+        for host in HOSTS:
+            cluster.network.set_clock_offset(
+                host, moment.timestamp() - WALL_TIME_AT_ZERO - trio.current_time()
+            )
+
     berlin = ZoneInfo("Europe/Berlin")
-    start = datetime(2027, 3, 24, 12, tzinfo=berlin)  # the fourth night has no 02:30
-    offset = start.timestamp() - WALL_TIME_AT_ZERO
-    for host in HOSTS:
-        cluster.network.set_clock_offset(host, offset)
-    reports, config = Reports(cluster, "30 2 * * *", zone="Europe/Berlin"), SLOW.but(probe_period=3600)
-    await reports.start(config=config.but(seed_interval=36_000))
-    for day in range(7):
-        await trio.sleep(86_400)
-        await reports.stop(host := HOSTS[day % 3])
-        await reports.start([host], config=config.but(seed_interval=36_000))
-    nights = [datetime.fromtimestamp(tick + WALL_TIME_AT_ZERO, berlin) for tick in ticks(reports.begun)]
-    assert [f"{night:%d %H:%M}" for night in nights] == [
-        f"{day} {'03:00' if day == 28 else '02:30'}" for day in range(25, 32)
-    ]
+    nights = [datetime(2027, 3, day, 2, 30, tzinfo=berlin) for day in range(25, 32)]
+    nights[3] = nights[3].replace(hour=3, minute=0)  # that night has no 02:30
+    set_clocks(nights[0] - timedelta(hours=12))
+    reports = Reports(cluster, "30 2 * * *", zone="Europe/Berlin")
+    await reports.start()
+    for seconds_before, night in enumerate(nights):
+        set_clocks(night.astimezone(UTC) - timedelta(seconds=seconds_before))
+        for host in HOSTS:
+            await trio.sleep(2)
+            await reports.stop(host)
+            await reports.start([host])
+        await trio.sleep(2)
+    assert ticks(reports.begun) == [night.timestamp() - WALL_TIME_AT_ZERO for night in nights]
+    assert warnings_in(caplog) == []
 
 
 async def test_idle_periodic_job_sends_no_more_than_an_idle_single_job(autojump_clock):
+    async def never_called(tick):
+        pytest.fail("no tick is due")
+
     async def count_bytes(offer):
         async def program(host):
             async with gg.open_coordinator(host, bind="0.0.0.0:7946", seeds=HOSTS) as coordinator:
@@ -169,9 +180,7 @@ async def test_idle_periodic_job_sends_no_more_than_an_idle_single_job(autojump_
         return totals[1] - totals[0]
 
     single = await count_bytes(lambda one: gg.run_in_one(one, "g", trio.sleep_forever))
-    periodic = await count_bytes(
-        lambda one: gg.run_every(one, "g", "@yearly", lambda tick: trio.lowlevel.checkpoint())
-    )
+    periodic = await count_bytes(lambda one: gg.run_every(one, "g", "@yearly", never_called))
     assert 0 < periodic <= single
 
 
