@@ -4,8 +4,9 @@ The owner keeps its claim between ticks. Before each run, it lets a new version 
 shows that the others can hear of the run. Afterwards it publishes the tick, and gives the job up only once
 that has converged too.
 
-Every caller remembers the latest tick that it has seen. It publishes that only when no other claim shows it
-any more, so a tick costs two writes, however many callers there are.
+Every caller remembers the latest tick that it has seen. It publishes that only while no owner shows it, so a
+tick costs two writes, however many callers there are. Otherwise its record is outdated, and says that no tick
+is due.
 """
 
 from __future__ import annotations
@@ -16,7 +17,15 @@ from typing import NamedTuple
 
 from gossipgroups.jobs.rules.record import Participant
 from gossipgroups.jobs.rules.schedules import Timetable
-from gossipgroups.jobs.rules.tick_record import NOT_RUN, RAISED, RETURNED, LastTick, Ticks, decode_ticks
+from gossipgroups.jobs.rules.tick_record import (
+    MAX_TIME,
+    NOT_RUN,
+    RAISED,
+    RETURNED,
+    LastTick,
+    Ticks,
+    decode_ticks,
+)
 
 LEAD = 0.5
 """Seconds before a tick at which its owner writes, so that convergence does not delay the run."""
@@ -27,6 +36,7 @@ SHOW_AFTER = 1.0
 MAX_SKEW = 300_000
 """Milliseconds by which a remembered tick may be ahead of the owner's clock, unless it is the next tick."""
 MIN_WAIT = 0.001
+NEVER = MAX_TIME - 1
 
 
 class Ownership(NamedTuple):
@@ -66,6 +76,8 @@ class Ticker:
         self._check: int | None = None
         """The version of the claim that must converge before the next run."""
         self._run: _Run | None = None
+        self._has_other_owner = False
+        """Whether a caller without a schedule, such as one of `run_in_one`, ran the job at the last step."""
         self._told_version = 0
         self._tell_until = -inf
 
@@ -83,6 +95,10 @@ class Ticker:
     def running_tick(self) -> int | None:
         """That of the run which is under way."""
         return None if self._run is None else self._run.tick
+
+    def inherit(self, previous: Ticker) -> None:
+        """Keep the memory of this node's earlier call, which had another schedule."""
+        self._last = previous._last
 
     def start(self, tick: int, now: float) -> int | None:
         """Note the start of a run, and return the first of the ticks that it skips, if any."""
@@ -105,7 +121,8 @@ class Ticker:
     def step(self, others: Collection[Participant], own: Ownership, wall: int, now: float) -> None:
         """Update all attributes, given the other callers' claims."""
         self.deadline, self.must_write, self.due, self.has_discarded = inf, False, None, False
-        shown = self._merge(others, wall)
+        self._merge(others, wall)
+        self._follow_other_owner(others, wall, now)
         if own.may_run and self._run is None:
             self._prepare_run(own, wall, now)
         else:
@@ -116,7 +133,7 @@ class Ticker:
             self._tell_until = -inf if is_told or now >= self._tell_until else self._tell_until
         if self.is_telling:
             self.deadline = min(self.deadline, self._tell_until)
-        self._publish(shown, own, now)
+        self._publish(others, own, now)
 
     @property
     def _floor(self) -> int:
@@ -127,17 +144,31 @@ class Ticker:
             self._next = moment, self.timetable.after(moment)
         return self._next[1]
 
-    def _merge(self, others: Collection[Participant], wall: int) -> LastTick:
-        """Learn from the other claims, and return the latest tick that those of them show which will stay."""
-        self._since, shown = min(self._since, wall), LastTick()  # the clock may have been set back
+    def _merge(self, others: Collection[Participant], wall: int) -> None:
+        self._since = min(self._since, wall)  # the clock may have been set back
         for other in others:
             if (ticks := decode_ticks(other.claim.ticks)) is not None:
                 self._last = max(self._last, ticks.last)
                 if ticks.schedule_id == self.timetable.id:
                     self._since = min(self._since, ticks.since)
-                if other.claim.is_candidate and not other.is_suspect:
-                    shown = max(shown, ticks.last)
-        return shown
+
+    def _follow_other_owner(self, others: Collection[Participant], wall: int, now: float) -> None:
+        """Pass over the ticks for which a loop of an older revision has done the work."""
+        had_other_owner = self._has_other_owner
+        self._has_other_owner = any(other.claim.running and not other.claim.ticks for other in others)
+        if (had_other_owner or self._has_other_owner) and self._after(self._floor) <= wall:
+            self._last = LastTick(self._last.era, self.timetable.latest(wall), NOT_RUN)
+        if self._has_other_owner:
+            self.deadline = now + max((self._after(self._floor) - wall) / 1000, MIN_WAIT)
+
+    def _speaks_for_this_node(self, other: Participant) -> bool:
+        """Return whether a peer owns the job, will keep it, and shows all that this node knows."""
+        ticks = decode_ticks(other.claim.ticks)
+        if ticks is None or other.is_suspect or not (other.claim.running and other.claim.is_candidate):
+            return False
+        return ticks.last >= self._last and (
+            ticks.schedule_id != self.timetable.id or ticks.since <= self._since
+        )
 
     def _prepare_run(self, own: Ownership, wall: int, now: float) -> None:
         if self._last.tick > wall + MAX_SKEW and self.timetable.after(wall) < self._last.tick:
@@ -155,13 +186,15 @@ class Ticker:
         elif own.converged >= self._check:
             self.due = self.timetable.latest(wall)
 
-    def _publish(self, shown: LastTick, own: Ownership, now: float) -> None:
+    def _publish(self, others: Collection[Participant], own: Ownership, now: float) -> None:
         running = 0
         if self._run is not None and now >= self._run.show_at:
             running = self._run.tick
         elif self._run is not None:
             self.deadline = min(self.deadline, self._run.show_at)
-        is_owner = own.may_run or self._run is not None or self.is_telling or self.published.running_tick
-        if is_owner or max(shown, self.published.last) < self._last or self.published.since != self._since:
+        is_owner = own.may_run or self._run is not None or self.is_telling
+        if is_owner or not any(map(self._speaks_for_this_node, others)):
             next_tick = self._after(max(self._floor, running))
             self.published = Ticks(self._last, self.timetable.id, self._since, next_tick, running)
+        else:
+            self.published = self.published._replace(since=NEVER, running_tick=0)

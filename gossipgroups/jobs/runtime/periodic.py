@@ -8,7 +8,7 @@ from gossipgroups.jobs.rules.claimant import Claimant
 from gossipgroups.jobs.rules.record import Participant
 from gossipgroups.jobs.rules.schedules import Timetable
 from gossipgroups.jobs.rules.ticks import Ownership, Ticker
-from gossipgroups.jobs.runtime.calls import Outcome
+from gossipgroups.jobs.runtime.calls import Release
 from gossipgroups.jobs.runtime.job_log import JobLog, Obstacle
 from gossipgroups.jobs.runtime.writer import ClaimWriter
 
@@ -44,9 +44,10 @@ class Periodic:
             self._patience = (timetable.after(timetable.after(tick)) - tick) / 1000
         return tick
 
-    def end(self, outcome: Outcome, now: float) -> None:
-        """Note the end of the run."""
-        if outcome == "cancelled":
+    def end(self, call: Release, now: float) -> None:
+        """Note the end of the run. An exception in the cleanup of a cancelled one does not end its tick."""
+        outcome = call.outcome
+        if outcome == "cancelled" or (call.was_revoked and outcome != "returned"):
             self.ticker.abandon()
         else:
             self.ticker.finish(

@@ -1,6 +1,8 @@
 """`run_every` and `start_every`. `sims.jobs --periodic` searches the guarantee under random faults."""
 
+import asyncio
 import time
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from zoneinfo import ZoneInfo
@@ -16,7 +18,7 @@ from gossipgroups.jobs.text import summarise
 from gossipgroups.testing import SimulatedNetwork
 from gossipgroups.testing.clocks import WALL_TIME_AT_ZERO
 from gossipgroups.web import CoordinatorCollector
-from tests.jobs.api.simulated_cluster import HOSTS, warnings_in
+from tests.jobs.api.simulated_cluster import HOSTS, idle, warnings_in
 
 
 class Reports:
@@ -112,6 +114,89 @@ async def test_exception_ends_its_tick_and_shows_everywhere(cluster, autojump_cl
     await trio.sleep_until(45)
     assert ticks(reports.done) == [40]
     assert reports.begun[0][0] != reports.begun[1][0]
+
+
+async def test_outdated_record_of_a_waiter_that_is_cut_off_repeats_no_tick(cluster, autojump_clock):
+    reports = Reports(cluster, 40)
+    await cluster.start("c", idle, wait=0)
+    await reports.start("ab")
+    await trio.sleep_until(50)
+    ((owner, _),) = reports.done
+    cluster.network.partition({"a", "b"} - {owner})
+    await reports.stop(owner)
+    await reports.start([owner])
+    await trio.sleep(6)
+    cluster.network.heal()
+    await trio.sleep_until(85)
+    assert ticks(reports.begun) == [40, 80]
+
+
+async def test_cancelled_run_is_repeated_although_its_cleanup_raises(cluster, autojump_clock):
+    async def write(host, tick):
+        hosts.append(host)
+        try:
+            await cluster.sleep(8)
+        finally:
+            if len(hosts) == 1:
+                raise ConnectionError("cannot roll back")
+
+    async def call(coordinator):
+        with suppress(ConnectionError):
+            await gg.run_every(coordinator, "g", 20, partial(write, coordinator.member_id))
+
+    hosts = []
+    for host in HOSTS:
+        await cluster.start(host, call, wait=0)
+    await trio.sleep_until(21)
+    await cluster.processes.stop(hosts[0]).exited.wait()
+    await trio.sleep_until(39)
+    assert len(hosts) == 2
+
+
+async def test_call_with_another_schedule_may_follow_a_run_at_once(cluster, autojump_clock):
+    async def reload(coordinator):
+        if cluster.backend == "trio":
+            with trio.move_on_after(20.5 - trio.current_time()):
+                await old.call(coordinator)
+        else:
+            with suppress(TimeoutError):
+                await asyncio.wait_for(old.call(coordinator), 20.5 - (time.time() - WALL_TIME_AT_ZERO))
+        await new.call(coordinator)
+
+    old, new = Reports(cluster, 20), Reports(cluster, 10)
+    await cluster.start("a", reload)
+    await new.start("b")
+    await trio.sleep_until(35)
+    assert (ticks(old.done), ticks(new.done)) == ([20], [30])
+
+
+async def test_ticks_that_pass_while_an_older_loop_has_the_job_are_not_made_up(cluster, autojump_clock):
+    reports = Reports(cluster, 20)
+    await cluster.start("a", partial(cluster.one, key="report"))
+    await reports.start("bc")
+    await trio.sleep_until(30)
+    assert cluster.coordinators["a"].stats()["ticks"][0]["next"] == WALL_TIME_AT_ZERO + 40
+    await reports.stop("a")
+    await trio.sleep_until(45)
+    assert ticks(reports.begun) == [40]
+
+
+async def test_periodic_job_does_not_make_its_owner_give_up_single_jobs(cluster, autojump_clock):
+    async def call(group, coordinator):
+        await coordinator.join_group(group, create=True)
+        single = partial(
+            gg.run_in_one, coordinator, group, partial(cluster.work, coordinator.member_id, group)
+        )
+        await cluster.gather(
+            [single, partial(gg.run_every, coordinator, group, "@yearly", cluster.sleep, key="k")]
+        )
+
+    def call_all(coordinator):
+        return cluster.gather([partial(call, f"group-{number}", coordinator) for number in range(6)])
+
+    for host in "ab":
+        await cluster.start(host, call_all, wait=12)
+    assert cluster.starts == ["a"] * 6
 
 
 async def test_long_run_skips_ticks_with_a_warning(cluster, autojump_clock, caplog):
