@@ -10,7 +10,7 @@ from types import FunctionType
 from typing import Any, TypeGuard
 
 from gossipgroups.errors import InvalidValue, shortened
-from gossipgroups.introspection import inspect_callable
+from gossipgroups.introspection import inspect_callable, name_of
 
 
 def check_signature(function: Callable[..., object], what: str, *arguments: str) -> None:
@@ -31,6 +31,16 @@ def require_sync(function: Callable[..., object], what: str, advice: str) -> Non
     """Raise `InvalidValue` if a function is async."""
     if (info := inspect_callable(function)).is_async:
         raise InvalidValue(f"{what} {info.name} is async; {advice}")
+
+
+def require_async(function: Callable[..., object], what: str, advice: str) -> None:
+    """Raise `InvalidValue` for a plain function, where its first call may be days away.
+
+    A lambda cannot be async, so it is trusted to return something to await.
+    """
+    name, forms = name_of(function), (function, inspect.unwrap(function), type(function).__call__)
+    if not (name.endswith("<lambda>") or any(map(inspect.iscoroutinefunction, forms))):
+        raise InvalidValue(f"{what} {name} is not async; {advice}")
 
 
 def check_callback(callback: Callable[..., object]) -> None:

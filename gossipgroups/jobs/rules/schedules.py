@@ -23,6 +23,7 @@ NICKNAMES = {
     "@yearly": "0 0 1 1 *",
     "@annually": "0 0 1 1 *",
 }
+EXAMPLE = "30 3 * * MON-FRI,SUN"
 _FIELD_SIZES = {"minute": 60, "hour": 24, "day of the month": 31, "month": 12, "day of the week": 7}
 
 
@@ -90,6 +91,10 @@ def parse_schedule(schedule: object, zone: tzinfo) -> Timetable:
     """Return the ticks of an interval or a cron line. Raises `InvalidValue`."""
     if isinstance(schedule, str) and _looks_like_cron(schedule):
         return _parse_cron(schedule, zone)
+    if isinstance(schedule, str) and re.search(r"\d\s*M\b", schedule):
+        raise InvalidValue(
+            f"'schedule' {shortened(schedule)} is ambiguous; write 'm' for minutes, or '@monthly'"
+        )
     value = schedule.total_seconds() if isinstance(schedule, timedelta) else schedule
     try:
         seconds = parse_duration(value)  # type: ignore[arg-type]
@@ -120,7 +125,7 @@ def _parse_cron(text: str, zone: tzinfo) -> Cron:
             cron.after(0)
             return cron
     except CronSimError as error:
-        problem = f"{str(error).lower()}; the fields are the {', '.join(_FIELD_SIZES)}"
+        problem = f"{str(error).lower()}; the fields are the {', '.join(_FIELD_SIZES)}, as in {EXAMPLE!r}"
     except StopIteration:
         problem = "no date matches it"
     raise InvalidValue(f"cannot use the cron line {shortened(text)}: {problem}")
@@ -137,10 +142,10 @@ def _find_surprise(fields: list[str]) -> str | None:
         for start, step in re.findall(r"(?:^|,)([^,/]*)/([0-9]{1,9})(?=,|$)", text):
             # The list begins again with each hour, day or month, and months differ in length.
             is_uneven = int(step) > 1 and (size % int(step) or name == "day of the month")
-            if int(step) > size or (start == "*" and is_uneven):
+            if int(step) > size or ("-" not in start and is_uneven):
                 return (
                     f"the step {step} would not space the ticks evenly, because the {name} starts again "
-                    f"after at most {size}; pass an interval such as '90m', or list the values"
+                    f"after at most {size}; pass an interval such as '90m', '5h' or '2d', or list the values"
                 )
     _, _, day, _, weekday = fields
     if not (day.startswith("*") or weekday.startswith("*")):

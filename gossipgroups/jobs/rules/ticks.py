@@ -78,6 +78,7 @@ class Ticker:
         self._run: _Run | None = None
         self._has_other_owner = False
         """Whether a caller without a schedule, such as one of `run_in_one`, ran the job at the last step."""
+        self._has_seen_exception = False
         self._told_version = 0
         self._tell_until = -inf
 
@@ -85,6 +86,14 @@ class Ticker:
     def is_busy(self) -> bool:
         """Whether a run is about to begin, or under way."""
         return self._check is not None or self._run is not None
+
+    @property
+    def must_stay(self) -> bool:
+        """Whether the job must not move just to spread the jobs.
+
+        A penalty expires before a rare job's next tick, so the job would return to where it raised.
+        """
+        return self.is_busy or self._has_seen_exception
 
     @property
     def is_telling(self) -> bool:
@@ -122,6 +131,7 @@ class Ticker:
         """Update all attributes, given the other callers' claims."""
         self.deadline, self.must_write, self.due, self.has_discarded = inf, False, None, False
         self._merge(others, wall)
+        self._has_seen_exception |= self._last.outcome == RAISED
         self._follow_other_owner(others, wall, now)
         if own.may_run and self._run is None:
             self._prepare_run(own, wall, now)

@@ -48,6 +48,8 @@ class Periodic:
         """Note the end of the run. An exception in the cleanup of a cancelled one does not end its tick."""
         outcome = call.outcome
         if outcome == "cancelled" or (call.was_revoked and outcome != "returned"):
+            if (tick := self.ticker.running_tick) is not None:
+                self._log.report_cancelled_tick(self.ticker.timetable.time_of(tick))
             self.ticker.abandon()
         else:
             self.ticker.finish(

@@ -5,6 +5,7 @@ import time
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from functools import partial
+from types import SimpleNamespace
 from zoneinfo import ZoneInfo
 
 import pytest
@@ -69,13 +70,16 @@ async def test_rollouts_neither_repeat_nor_skip_a_tick(cluster, autojump_clock, 
 
 
 @pytest.mark.parametrize(("seconds", "runs"), [(3, 1), (8, 2)])
-async def test_stop_lets_a_short_run_finish_and_hands_a_long_one_over(cluster, autojump_clock, seconds, runs):
+async def test_stop_lets_a_short_run_finish_and_hands_a_long_one_over(
+    cluster, autojump_clock, seconds, runs, caplog
+):
     reports = Reports(cluster, 20, seconds)
     await reports.start()
     await trio.sleep_until(20.5)
     await reports.stop(reports.begun[0][0])
     await trio.sleep_until(39)
     assert (ticks(reports.begun), ticks(reports.done)) == ([20] * runs, [20])
+    assert sum("was cancelled in its run" in line for line in warnings_in(caplog)) == runs - 1
 
 
 async def test_tick_that_passes_during_a_takeover_runs_late(cluster, autojump_clock):
@@ -187,9 +191,7 @@ async def test_periodic_job_does_not_make_its_owner_give_up_single_jobs(cluster,
         single = partial(
             gg.run_in_one, coordinator, group, partial(cluster.work, coordinator.member_id, group)
         )
-        await cluster.gather(
-            [single, partial(gg.run_every, coordinator, group, "@yearly", cluster.sleep, key="k")]
-        )
+        await cluster.gather([single, partial(gg.run_every, coordinator, group, "@yearly", idle, key="k")])
 
     def call_all(coordinator):
         return cluster.gather([partial(call, f"group-{number}", coordinator) for number in range(6)])
@@ -197,6 +199,38 @@ async def test_periodic_job_does_not_make_its_owner_give_up_single_jobs(cluster,
     for host in "ab":
         await cluster.start(host, call_all, wait=12)
     assert cluster.starts == ["a"] * 6
+
+
+async def test_job_does_not_return_to_the_member_where_it_raised(cluster, autojump_clock):
+    """The other job gives the healthy members a reason to spread the jobs again."""
+
+    async def write(host, key, tick):
+        if key == "first":
+            hosts.append(host)
+            if host == hosts[0]:
+                raise ConnectionError("this host has no route to the mail server")
+
+    def call(coordinator):
+        every = partial(gg.run_every, coordinator, "g", 20)
+        keys = ("first", "second", "third", "fourth")
+        jobs = (partial(every, partial(write, coordinator.member_id, key), key=key) for key in keys)
+        return cluster.gather(jobs)
+
+    hosts = []
+    for host in "ab":
+        await cluster.start(host, call, wait=0)
+    await trio.sleep_until(65)
+    assert (len(hosts), hosts.count(hosts[0])) == (3, 1)
+
+
+async def test_run_that_hangs_shows_as_a_problem(cluster, autojump_clock, monkeypatch):
+    clock = SimpleNamespace(time=lambda: WALL_TIME_AT_ZERO + trio.current_time())
+    monkeypatch.setattr("gossipgroups.jobs.rows.time", clock)
+    await Reports(cluster, 10, 1e6).start("a")
+    await trio.sleep_until(79)
+    assert listing(cluster, "a")["warnings"] == []
+    await trio.sleep_until(81)
+    assert listing(cluster, "a")["warnings"] == ["its next tick is over 60 s late: its run has not ended"]
 
 
 async def test_long_run_skips_ticks_with_a_warning(cluster, autojump_clock, caplog):
@@ -294,15 +328,21 @@ async def test_threads_run_each_tick_once_and_repeat_one_that_was_stopped(autoju
     assert begun == [datetime.fromtimestamp(WALL_TIME_AT_ZERO + tick, UTC) for tick in (20, 40, 40, 60)]
 
 
-async def test_function_without_a_tick_is_refused_before_its_first_run(cluster, autojump_clock):
-    async def write():
-        pass
+async def without_a_tick():
+    pass
 
+
+def plain(tick):
+    pass
+
+
+@pytest.mark.parametrize(("job", "text"), [(without_a_tick, "the tick"), (partial(plain), "start_every")])
+async def test_wrong_function_is_refused_before_its_first_tick(cluster, autojump_clock, job, text):
     async def call(coordinator):
-        with pytest.raises(gg.InvalidValue, match="the tick"):
-            await gg.run_every(coordinator, "g", "@yearly", write)
+        with pytest.raises(gg.InvalidValue, match=text):
+            await gg.run_every(coordinator, "g", "@yearly", job)
         refused.append(True)
 
     refused = []
-    await cluster.start("a", call)
+    await cluster.start("a", call, wait=1)
     assert refused

@@ -55,9 +55,13 @@ def test_name_stands_for_its_line(name):
             (value, "must be an interval")
             for value in (0, -1, 0.01, 1e12, float("nan"), True, None, "", "soon")
         ],
-        *[(line, "evenly") for line in ("*/90 * * * *", "*/7 * * * *", "0 */5 * * *", "0 0 */2 * *")],
+        *[
+            (line, "evenly")
+            for line in ("*/90 * * * *", "*/7 * * * *", "0/45 * * * *", "0 */5 * * *", "0 0 */2 * *")
+        ],
         *[(line, "five fields") for line in ("* * * *", "0 0 3 * * *", "@reboot")],
         ("0 3 1 * MON", "and also on that day of the week"),
+        ("1M", "ambiguous"),
         ("0 24 * * *", "bad hour"),
         ("0 0 30 2 *", "day"),
     ],
