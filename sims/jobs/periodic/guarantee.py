@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import combinations
 
 from gossipgroups import Config
@@ -20,7 +20,7 @@ SILENCES = ("lose", "cut", "pause", "loss")
 
 def measure(trial: Trial) -> list[Reading]:
     """Return the readings. Each count has the bound 0."""
-    found = {
+    found: dict[str, Sequence[object]] = {
         "wrong ticks": list(_wrong_ticks(trial)),
         "repeats": list(_repeats(trial)),
         "overlaps": list(_overlaps(trial)),
