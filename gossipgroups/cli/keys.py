@@ -8,14 +8,16 @@ from __future__ import annotations
 # JSON needs no rich, and a key file needs no query.
 __lazy_modules__ = [
     "gossipgroups.cli.console",
+    "gossipgroups.cli.query.local",
     "gossipgroups.cli.query.show",
     "gossipgroups.cli.query.sources",
 ]
 
 import json
 import os
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import asdict, dataclass
+import sys
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import asdict, dataclass, replace
 from itertools import combinations
 from typing import Any
 
@@ -23,11 +25,12 @@ import click
 
 from gossipgroups.cli.console import open_console, table
 from gossipgroups.cli.options import Connection, as_json_option, ask_option, read_connection, shared_flags
+from gossipgroups.cli.query.local import UNRESPONSIVE, find_nodes
 from gossipgroups.cli.query.show import print_rows
 from gossipgroups.cli.query.sources import choose_source
-from gossipgroups.cli.running import reported_errors
-from gossipgroups.errors import name_list
-from gossipgroups.protocol.keys import PLAIN, Key, KeyRing
+from gossipgroups.cli.running import explain, reported_errors
+from gossipgroups.errors import GossipError, name_list
+from gossipgroups.protocol.keys import PLAIN, Key, KeyRing, advertised_id
 from gossipgroups.settings.key_source import KeyFile
 
 _Node = Mapping[str, Any]
@@ -128,26 +131,68 @@ def keys_use(file: str, key_id: str) -> None:
 
     Use "plain" as the id to stop encrypting.
     """
-    _change_keys(file, lambda ring: ring.use(key_id))
+    key_file = KeyFile(file)
+    key_file.write(key_file.read().use(key_id))
+    _list_keys(file, as_json=False)
 
 
 @keys.command("remove")
 @_key_file
 @click.argument("key_id")
+@click.option("--force", is_flag=True, help="Do not ask the running nodes. Any that use the key are cut off.")
+@shared_flags(observes=True)
 @reported_errors()
-def keys_remove(file: str, key_id: str) -> None:
-    """Remove key KEY_ID from FILE. All nodes must have stopped encrypting with it.
+def keys_remove(file: str, key_id: str, force: bool, **flags: Any) -> None:
+    """Remove key KEY_ID from FILE, unless a live node still encrypts with it.
 
-    Use "plain" as the id to stop accepting unencrypted datagrams.
+    It asks this user's local nodes, or else the seeds. Use "plain" as the id to stop accepting unencrypted
+    datagrams.
     """
-    _change_keys(file, lambda ring: ring.remove(key_id))
+    key_file = KeyFile(file)
+    ring = key_file.read()
+    remaining = ring.remove(key_id)
+    if not force:
+        connection = read_connection(None, flags, observes=True)
+        _require_unused(key_id, ring, replace(connection, keys=connection.keys or str(key_file.path)))
+    key_file.write(remaining)
+    _list_keys(file, as_json=False)
 
 
-def _change_keys(path: str, change: Callable[[KeyRing], KeyRing]) -> None:
-    """Apply `change` to a key file and print the resulting key ids."""
-    file = KeyFile(path)
-    file.write(change(file.read()))
-    _list_keys(path, as_json=False)
+def _require_unused(key_id: str, ring: KeyRing, connection: Connection) -> None:
+    """Raise `GossipError` if a live node encrypts with a key of `ring`, or if the cluster does not tell."""
+    try:
+        nodes: Sequence[_Node] = _read_local_clusters(ring)
+        if not nodes and connection.seeds:
+            nodes = choose_source(connection, None).read("nodes")
+    except GossipError as error:
+        raise GossipError(
+            f"cannot remove key {key_id!r}, because the nodes that may still use it cannot be asked (pass "
+            f"--force if none does): {explain(error)}"
+        ) from None
+    if not nodes:
+        print("no node was asked, because none runs here with these keys; --seeds names one", file=sys.stderr)
+    users = [node["name"] for node in nodes if node["live"] and _key_ids_of(node)[0] == advertised_id(key_id)]
+    if users:
+        raise GossipError(
+            f"cannot remove key {key_id!r}: live node(s) {name_list(tuple(users))} still encrypt with it; "
+            "copy the key file to every host, and wait until 'gossipgroups keys list' shows the key as "
+            "unused. To revoke it now and cut off the nodes that are behind, pass --force"
+        )
+
+
+def _read_local_clusters(ring: KeyRing) -> list[_Node]:
+    """Return the nodes of every cluster that has a node here, and holds a secret key of `ring`."""
+    running, silent = find_nodes()
+    for pid in silent:
+        print(f"process {pid} {UNRESPONSIVE}", file=sys.stderr)
+    oldest = {node.cluster: node for node in sorted(running, key=lambda node: node.seconds)}
+    secret_ids = set(ring.ids) - {PLAIN.id}
+    found: list[_Node] = []
+    for local in oldest.values():
+        nodes = local.read("nodes")
+        if any(secret_ids.intersection(node["key_ids"]) for node in nodes):
+            found += nodes
+    return found
 
 
 def _list_keys(path: str, as_json: bool) -> None:
