@@ -417,8 +417,10 @@ class BlockingCoordinator(Lifecycle):
         """Start accepting datagrams that are encrypted with `key`. This is the first step of a rotation.
 
         `add_key`, `use_key` and `remove_key` change the keys of this coordinator only. If it has a key file,
-        the next change of that file replaces the keys that they have set. `NodeInfo.key_ids` shows each
-        node's progress. The guide is docs/security.md#rotation.
+        the next change of that file replaces the keys that they have set, unless the file still lists a key
+        that `remove_key` has revoked. Then only the file's changes apply, and that key stays revoked. A
+        restart reads the keys again, so update their source too. `NodeInfo.key_ids` shows each node's
+        progress. The guide is docs/security.md#rotation.
 
         Raises `LimitExceeded` for a ninth key. All three calls raise `InvalidValue` if the coordinator was
         started without keys.

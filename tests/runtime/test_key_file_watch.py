@@ -32,7 +32,7 @@ async def test_failed_key_change_is_retried(
         scope.cancel()
 
     with trio.CancelScope() as scope:
-        await follow_keys(file, KeyRing([OLD]), "me", use, lambda: snapshot)
+        await follow_keys(file, KeyRing([OLD]), "me", use, lambda: None, lambda: snapshot)
     assert attempts == [KeyRing([NEW])] * 3
     assert caplog.text.count("not now") == 1
 
@@ -44,7 +44,9 @@ async def test_logged_node_names_are_escaped_and_truncated(
     file: Any = SimpleNamespace(changed=lambda: KeyRing([NEW]))
     snapshot: Any = SimpleNamespace(sealing_with=lambda key_id: names)
     with trio.CancelScope() as scope:
-        await follow_keys(file, KeyRing([OLD]), "me", lambda ring: scope.cancel(), lambda: snapshot)
+        await follow_keys(
+            file, KeyRing([OLD]), "me", lambda ring: scope.cancel(), lambda: None, lambda: snapshot
+        )
     (warning,) = [record.getMessage() for record in caplog.records if record.levelname == "WARNING"]
     assert warning.isprintable()
     assert repr(EVIL) in warning
@@ -57,6 +59,6 @@ async def test_hung_read_is_logged_once(autojump_clock, monkeypatch, caplog):
     released = threading.Event()
     file = SimpleNamespace(changed=released.wait, path="cluster.keys")
     with trio.move_on_after(3600):
-        await follow_keys(file, KeyRing([OLD]), "me", pytest.fail, pytest.fail)
+        await follow_keys(file, KeyRing([OLD]), "me", pytest.fail, pytest.fail, pytest.fail)
     released.set()
     assert [record.path for record in caplog.records] == ["cluster.keys"]
