@@ -5,6 +5,7 @@ import os
 import shlex
 import signal
 from collections import deque
+from contextlib import asynccontextmanager
 from functools import reduce
 from itertools import pairwise
 from types import SimpleNamespace
@@ -15,12 +16,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 from trio.testing import wait_all_tasks_blocked
 
-from gossipgroups import Config, View
+from gossipgroups import Config, View, open_coordinator
 from gossipgroups.cli.node import on_change
 from gossipgroups.cli.node.on_change import ChangeHandler, Command, coalesce, encode_view, split_command
 from gossipgroups.cli.node.reaper import Reaper
 from gossipgroups.cli.options import Connection
 from gossipgroups.protocol.ids import decode_name
+from gossipgroups.protocol.snapshot import Snapshot
+from gossipgroups.testing import SimulatedNetwork
 from sims.harness.coordinators import open_coordinators
 from tests.support.commands import SECONDS, invoke, running
 from tests.support.process import is_running
@@ -113,6 +116,7 @@ async def rig(nursery, monkeypatch, request):
     rig = SimpleNamespace(runs=[], errors=deque(), printed=[], change=change)
     monkeypatch.setattr(on_change, "_run", run)
     printer = SimpleNamespace(print_line=lambda event, **values: rig.printed.append(values))
+    monkeypatch.setattr(on_change, "snapshot_of", lambda coordinator: Snapshot())
     coordinator = SimpleNamespace(views=lambda group: channels[group][1])
     command = Command([], 60, interval=getattr(request, "param", 0))
     nursery.start_soon(ChangeHandler(command, printer, Reaper(), "me").follow, coordinator, "ab", 0)
@@ -228,6 +232,79 @@ async def test_restarted_seed_first_reports_the_running_members(
 @pytest.mark.parametrize(("bind", "delay"), [("0.0.0.0:7946", 7), ("0.0.0.0:0", 0)])
 async def test_empty_group_is_reported_within_a_bound(monkeypatch, autojump_clock, bind, delay):
     assert await first_runs(monkeypatch, seeds=["seed-1"], backends=[], bind=bind) == {"seed-1": (delay, [])}
+
+
+@pytest.fixture
+def open_proxy(monkeypatch):
+    """A handler on the host "proxy", and a backend on each given host. `runs` has each run's members."""
+    runs, scopes = [], {}
+
+    async def run(command, data, reaper):
+        runs.append("".join(json.loads(data)["members"]))
+        return None, None
+
+    async def program(host, task_status):
+        with trio.CancelScope() as scopes[host]:
+            async with open_coordinator(host, bind="0.0.0.0:7946", seeds=["proxy"]) as coordinator:
+                task_status.started()
+                if host == "proxy":
+                    await ChangeHandler(Command([], 60), None, Reaper(), host).follow(coordinator, ["web"], 0)
+                if host != "other":
+                    await coordinator.join_group("web", create=True)
+                await trio.sleep_forever()
+
+    @asynccontextmanager
+    async def open_proxy(*hosts):
+        async def start(host):
+            await nursery.start(network.run, host, program, host)
+            await trio.sleep(1)
+
+        with SimulatedNetwork(hosts=["proxy", "other", *"abcde"]) as network:
+            async with trio.open_nursery() as nursery:
+                for host in ("proxy", *hosts):
+                    await start(host)
+                await trio.sleep(5)
+                del runs[:-1]
+                yield SimpleNamespace(network=network, runs=runs, start=start, scopes=scopes)
+                nursery.cancel_scope.cancel()
+
+    monkeypatch.setattr(on_change, "_run", run)
+    return open_proxy
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("side", [{"proxy"}, {"proxy", "other"}], ids=["alone", "with another host"])
+async def test_node_that_is_cut_off_keeps_its_backends(open_proxy, autojump_clock, caplog, side):
+    async with open_proxy("other", *"abc") as proxy:
+        proxy.network.partition(side)
+        await trio.sleep(60)
+        assert set(proxy.runs) == {"abc"}
+        assert caplog.text.count("keeps the last members of group 'web'") == 1
+        proxy.scopes["c"].cancel()
+        proxy.network.heal()
+        await trio.sleep(30)
+        assert proxy.runs[-1] == "ab"
+        assert "" not in proxy.runs
+
+
+@pytest.mark.long
+async def test_backends_that_are_lost_one_by_one_or_replaced_are_dropped(open_proxy, autojump_clock):
+    async with open_proxy("other", *"abc") as proxy:
+        for host, remaining in [("a", "bc"), ("b", "c"), ("c", "")]:
+            proxy.network.crash(host, silent=True)
+            await trio.sleep(30)
+            assert proxy.runs[-1] == remaining
+        await proxy.start("d")
+        for host in ("d", "other"):
+            proxy.network.crash(host, silent=True)
+        await trio.sleep(30)
+        assert proxy.runs[-1] == "d"
+        await proxy.start("e")
+        await trio.sleep(5)
+        assert proxy.runs[-1] == "e"
+        proxy.scopes["e"].cancel()
+        await trio.sleep(5)
+        assert proxy.runs[-1] == ""
 
 
 @pytest.mark.long
