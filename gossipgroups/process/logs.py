@@ -8,6 +8,7 @@ from __future__ import annotations
 import logging
 import sys
 import time
+import traceback
 from collections.abc import Callable
 from contextvars import ContextVar
 from functools import partial
@@ -91,14 +92,33 @@ class FieldLogger:
     ) -> None:
         """Run the application's record factory, filters and handlers."""
         path, line, function = source
-        exc_info = None if error is None else (type(error), error, error.__traceback__)
+        substitute = None if error is None else _substitute_traceback(error)
+        exc_info = None if error is None or substitute else (type(error), error, error.__traceback__)
         record = self._logger.makeRecord(
             self._logger.name, level, path, line, text, arguments, exc_info, function
         )
+        record.exc_text = substitute
         if created is not None:
             record.relativeCreated -= 1000 * (record.created - created)
             record.created, record.msecs = created, float(int(created % 1 * 1000))
         self._logger.handle(record)
+
+
+def _substitute_traceback(error: BaseException) -> str | None:
+    """Return a plain traceback if a handler could not format this error, and would lose the record.
+
+    `traceback` imports several modules on first use, which fails in a process that is out of descriptors.
+    """
+    try:
+        traceback.format_exception(error)
+    except OSError, ImportError:
+        frames = [
+            f'  File "{frame.f_code.co_filename}", line {line}, in {frame.f_code.co_name}'
+            for frame, line in traceback.walk_tb(error.__traceback__)
+        ]
+        summary = f"{type(error).__name__}: {_jsonable(error)}"
+        return "\n".join(["Traceback (most recent call last):", *frames, summary])
+    return None
 
 
 def _add_fields(record: logging.LogRecord) -> bool:
