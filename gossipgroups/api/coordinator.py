@@ -322,6 +322,7 @@ async def open_coordinator(  # noqa: PLR0913  (only one is positional)
         SeedsUnreachable: No seed replied in time, `start_alone` is not set, and this coordinator neither
             is a seed nor answers for a listed host.
         IncompatibleRelease: A live node is more than one release behind.
+        LimitExceeded: The cluster already has 8,192 live nodes.
         OSError: The address cannot be bound.
 
     Example:

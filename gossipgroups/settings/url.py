@@ -11,6 +11,7 @@ import ipaddress
 import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
+from itertools import islice
 from math import inf
 from types import MappingProxyType
 from typing import Any
@@ -40,6 +41,12 @@ FIRST_UNPRIVILEGED_PORT = 1024
 
 MAX_OPTIONS = 64
 """Limit on the options in a URL. Fewer are defined."""
+MAX_SEEDS = 8192
+"""Limit on a list of seeds, which may name every node of the largest cluster."""
+MAX_URL_CHARACTERS = 65_536
+"""Limit on a URL or an address."""
+MAX_SEED_CHARACTERS = 1_000_000
+"""Limit on a string of seeds. It leaves room for `MAX_SEEDS` long names."""
 
 _NAME = re.compile(r"(?=.{1,253}\Z)[\w-]{1,63}(\.[\w-]{1,63})*\.?")
 _LITERAL_KEY_ERROR = (
@@ -73,6 +80,7 @@ def parse_endpoint(text: str, *, default_port: int | None = None, what: str = "e
         raise InvalidValue(
             f"{what} address must be a string such as '127.0.0.1:{DEFAULT_PORT}', got {quoted(text)}"
         )
+    _check_length(f"the {what} address", text)
     text = without_password(text.strip(), is_address=True)
     try:
         host, port_text = _split_endpoint(text)
@@ -87,6 +95,12 @@ def parse_endpoint(text: str, *, default_port: int | None = None, what: str = "e
             f"invalid {what} address {text!r}: {error}; expected 'host:port' or '[ipv6]:port'"
         ) from None
     return host, port
+
+
+def _check_length(what: str, text: str, limit: int = MAX_URL_CHARACTERS) -> None:
+    """Raise `LimitExceeded` before a huge text is searched for secrets, or quoted in an error."""
+    if len(text) > limit:
+        raise LimitExceeded(what, len(text), limit, "characters", "check where it comes from")
 
 
 def _parse_setting(text: str, *, default_port: int, what: str) -> tuple[str, int]:
@@ -146,23 +160,30 @@ def check_seed(text: str) -> str:
 
 
 def parse_seeds(seeds: object) -> tuple[str, ...]:
-    """Normalise a `SeedList`, dropping blanks and duplicates. Raises `InvalidValue`."""
+    """Normalise a `SeedList`, dropping blanks and duplicates. Raises `InvalidValue` or `LimitExceeded`."""
     single = _as_text(seeds)
     if isinstance(single, bytes) or not isinstance(single, Iterable):
         raise InvalidValue(f"'seeds' must be 'host:port' strings or Address objects, got {quoted(seeds)}")
-    items = [single] if isinstance(single, str) else [_as_text(item) for item in single]
-    checked = dict.fromkeys(
-        check_seed(seed)
-        for item in items
-        for seed in (_split_seeds(item) if isinstance(item, str) else [item])
-    )
+    items = [single] if isinstance(single, str) else list(islice(single, MAX_SEEDS + 1))  # it may be endless
+    _check_seed_count(len(items))
+    listed: list[str] = []
+    for item in map(_as_text, items):
+        listed += _split_seeds(item) if isinstance(item, str) else [item]
+        _check_seed_count(len(listed))
+    checked = dict.fromkeys(map(check_seed, listed))
     if items and not checked:
         # A template probably left it blank. Starting a separate cluster would hide that.
         raise InvalidValue("'seeds' is empty; specify a seed, or omit it to find local nodes")
     return tuple(checked)
 
 
+def _check_seed_count(count: int) -> None:
+    if count > MAX_SEEDS:
+        raise LimitExceeded("'seeds'", count, MAX_SEEDS, "entries or more", "list only a few hosts")
+
+
 def _split_seeds(text: str) -> list[str]:
+    _check_length("'seeds'", text, MAX_SEED_CHARACTERS)
     return without_password(text, is_address=True).replace(",", " ").split()
 
 
@@ -316,8 +337,8 @@ class GossipUrl:
 def parse_url(text: str, overrides: Mapping[str, object] = MappingProxyType({})) -> GossipUrl:
     """Parse a `gossip://` URL. `overrides` replace its "seeds", its "cluster" or any of the `OPTIONS`.
 
-    Raises `InvalidValue`, or `LimitExceeded` if the cluster name is too long. Error messages never reveal a
-    key or a password.
+    Raises `InvalidValue`, or `LimitExceeded` if the URL, its seeds or its cluster name are too long. Error
+    messages never reveal a key or a password.
     """
     if not isinstance(text, str):
         raise InvalidValue(f"URL must be a string, got {quoted(text)}; expected {_FORM}")
@@ -329,6 +350,7 @@ def parse_redacting[T](url: str, parse: Callable[[str], T]) -> T:
 
     A parser splits a password at any delimiter in it, and the part that it then quotes is not recognisable.
     """
+    _check_length("the URL", url)
     url = _hide_locks(url)
     try:
         return parse(url)

@@ -5,6 +5,7 @@ import subprocess
 import sys
 import tracemalloc
 from collections import OrderedDict
+from itertools import repeat
 from types import SimpleNamespace
 
 import msgpack
@@ -12,10 +13,20 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossipgroups import Config, GossipError, InvalidValue, LimitExceeded, get_coordinator
+from gossipgroups import (
+    Config,
+    GossipError,
+    InvalidValue,
+    KeySet,
+    LimitExceeded,
+    get_coordinator,
+    open_coordinator,
+)
 from gossipgroups.errors import MAX_REPR_LENGTH, shortened
 from gossipgroups.protocol.ids import check_name
 from gossipgroups.protocol.registers import MAX_CAPABILITIES, encode_capabilities
+from gossipgroups.settings.precedence import resolve_settings
+from gossipgroups.testing import SimulatedNetwork
 from tests.support.waiting import LIMIT
 
 
@@ -124,3 +135,48 @@ def test_node_command_continues_after_oversized_capabilities():
 def test_huge_coordinator_arguments_are_quoted_without_expansion(argument):
     with pytest.raises(InvalidValue, match=argument):
         get_coordinator("gossip://", "a", **{argument: 10**5000})
+
+
+@pytest.mark.parametrize(
+    ("url", "arguments", "message"),
+    [
+        (None, {"seeds": repeat("127.0.0.1:1")}, "'seeds' has 8193 entries or more, the limit is 8192"),
+        (None, {"seeds": repeat("")}, "'seeds' has 8193 entries or more"),
+        (None, {"seeds": "127.0.0.1:1," * 9000}, "'seeds' has 9000 entries or more"),
+        (None, {"seeds": "a" * 1_000_001}, "'seeds' has 1000001 characters, the limit is 1000000"),
+        (None, {"bind": "a" * 65_537}, "the bind address has 65537 characters"),
+        pytest.param(
+            "gossip:///" + "a" * 65_527, {}, "the URL has 65537 characters, the limit is 65536", id="URL"
+        ),
+    ],
+)
+def test_endless_or_huge_settings_are_refused(url, arguments, message):
+    with pytest.raises(LimitExceeded, match=message):
+        resolve_settings(url, arguments)
+
+
+def test_endless_key_set_is_refused_and_changes_nothing():
+    keys = KeySet(["acme"])
+    with pytest.raises(LimitExceeded, match="the limit is 1000000"):
+        keys.replace(repeat("globex"))
+    assert list(keys) == ["acme"]
+
+
+async def test_node_beyond_the_limit_is_refused_until_another_has_left(monkeypatch, autojump_clock):
+    monkeypatch.setattr("gossipgroups.runtime.joining.MAX_LIVE", 2)
+
+    def open_node(name):
+        return open_coordinator(name, bind="0.0.0.0:7946" if name == "seed" else "0.0.0.0:0", seeds=["a"])
+
+    async def program():
+        async with open_node("seed") as seed:
+            async with open_node("second"):
+                with pytest.raises(LimitExceeded, match="has 3 live nodes, the limit is 2"):
+                    async with open_node("third"):
+                        pass
+                assert [node.name for node in seed.nodes() if node.status.live] == ["second", "seed"]
+            async with open_node("third"):
+                pass
+
+    with SimulatedNetwork(hosts=["a"]) as network:
+        await network.run("a", program)

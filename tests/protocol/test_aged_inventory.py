@@ -16,6 +16,9 @@ LIBRARY = Path(gossipgroups.__file__).parent
 TESTS = Path(__file__).parents[1]
 
 CROSSED_BY = {
+    "api/test_oversized_values.py": {
+        "test_node_beyond_the_limit_is_refused_until_another_has_left": "wire.messages.MAX_LIVE",
+    },
     "api/test_silent_members.py": {
         "test_records_for_a_newcomer_are_limited_in_number_and_age": "silent.MAX_AGE silent.MAX_RECORDS",
     },
@@ -146,7 +149,6 @@ CROSSED_BY = {
 """By file and test. A limit is a module and a constant or attribute in it, or a field of `Config`."""
 
 EXEMPT = {
-    "A cluster with more live nodes is not supported": "wire.messages.MAX_LIVE",
     "It bounds one value, datagram or section, and leaves no state": """
         ids.MAX_NAME keys.MAX_KEYS registers.MAX_CAPABILITIES registers._MAX_MEASURED_BYTES codec.MAX_PAYLOAD
         wire.messages.MAX_SECTIONS wire.messages.MAX_ENTRIES wire.messages.MAX_MESSAGE routing.MAX_DETAIL
