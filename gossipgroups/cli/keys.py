@@ -59,7 +59,12 @@ def keygen(out: str | None, plain: bool) -> None:
     ring = KeyRing([PLAIN, key] if plain else [key])
     if out is not None:
         KeyFile(out).write(ring, new=True)
-        print(key.id)
+        print(key.id)  # scripts read it, so the explanation goes to standard error
+        print(
+            f"wrote key {key.id} to {out}; copy that file to every host, and name it in GOSSIPGROUPS_KEYS. "
+            "The id is not secret, but the file is",
+            file=sys.stderr,
+        )
     else:
         print(ring.text if plain else key.text, end="" if plain else "\n")
 
@@ -119,7 +124,13 @@ def keys_add(file: str, source: str | None, plain: bool) -> None:
     for key in added:
         ring = ring.add(key)
     key_file.write(ring)
-    print("\n".join(key.id for key in ring.keys if key not in old.keys) or "all keys are already present")
+    new_ids = [key.id for key in ring.keys if key not in old.keys]
+    print("\n".join(new_ids) or "all keys are already present")
+    if new_ids:
+        print(
+            f"added key {', '.join(new_ids)} to {file}; copy that file to every host before 'keys use'",
+            file=sys.stderr,
+        )
 
 
 @keys.command("use")
