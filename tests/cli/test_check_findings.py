@@ -136,6 +136,9 @@ def test_probe_is_padded_to_requested_size(size: int, has_keys: bool) -> None:
             f"has key {TWO.id}, but not {ONE.id}",
         ),
         ({"unknown_key": TWO.id}, Cause.KEYS, f"replies with key {TWO.id}"),
+        # This host may have missed the second step of a rotation, or the first.
+        ({"replies": reply(ProbeKind.OTHER_KEYS, key_id=TWO.id)}, Cause.KEYS, "Copy the newest key file"),
+        ({"unknown_key": TWO.id}, Cause.KEYS, "Copy the newest key file"),
         (
             {"error": DeliveryError.CLOSED, "reporter": SEED.host},
             Cause.CLOSED,

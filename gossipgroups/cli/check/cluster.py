@@ -5,7 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
-from gossipgroups.cli.check.contacts import Contact, DeliveryError, ProbeSettings, Tcp, diagnose_contact
+from gossipgroups.cli.check.contacts import (
+    KEY_ADVICE,
+    Contact,
+    DeliveryError,
+    ProbeSettings,
+    Tcp,
+    diagnose_contact,
+)
 from gossipgroups.cli.check.findings import Cause, Finding, Level, error, good, note
 from gossipgroups.cli.check.questions import ProbeKind
 from gossipgroups.cli.check.running import NodeReport, unreachable
@@ -171,8 +178,8 @@ def diagnose_state(snapshot: Snapshot, settings: ProbeSettings) -> Iterator[Find
     if settings.key_ids and (without := snapshot.without_key(settings.key_ids[0])):
         yield error(
             Cause.KEYS,
-            f"the local primary key {settings.key_ids[0]} is missing on node(s) {name_list(without)}: update "
-            "the key files that are behind",
+            f"the local primary key {settings.key_ids[0]} is missing on node(s) {name_list(without)}: "
+            f"{KEY_ADVICE}",
         )
 
 
