@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from gossipgroups.cli.simulate import values
-from gossipgroups.cli.simulate.faults import MAX_NODES, RESERVED, Fault, Resolver
+from gossipgroups.cli.simulate.faults import MAX_NODES, OUTAGES, RESERVED, Fault, Resolver
 from gossipgroups.cli.simulate.reading import read_text
 from gossipgroups.cli.simulate.scenario import GROUP, Outage, Phase, Scenario, settling_time
 from gossipgroups.config import PRESETS
@@ -157,9 +157,10 @@ def _faults(tables: list[dict[str, object]]) -> list[Fault]:
             # TOML puts a key in the table above it, which surprises people who append a setting.
             known = Fault.known_keys(table)
             misplaced = [key for key in table if key in (*KEYS, *WORKLOAD_KEYS) and key not in known]
-            hint = (
-                f". To set the scenario's {misplaced[0]}, move it to the top of the file" if misplaced else ""
-            )
+            has_kind = not OUTAGES.keys().isdisjoint(table)  # otherwise `nodes` or `loss` is the fault's own
+            hint = ""
+            if misplaced and has_kind:
+                hint = f". To set the scenario's {misplaced[0]}, move it to the top of the file"
             raise InvalidValue(f"fault {number}: {error}{hint}") from None
     return faults
 

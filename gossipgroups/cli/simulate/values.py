@@ -28,9 +28,14 @@ def check_keys(table: Mapping[str, object], known: Collection[str]) -> None:
     """Reject unknown keys."""
     for key in table:
         if key not in known:
-            synonym = SYNONYMS.get(key.lower())
-            hint = suggestion(synonym if synonym in known else key, known)
+            hint = suggest_key(key, known)
             raise InvalidValue(f"unknown key {quoted(key)}{hint}; choose from {', '.join(known)}")
+
+
+def suggest_key(key: str, known: Collection[str]) -> str:
+    """Return a hint at the known key that `key` may stand for, or an empty string."""
+    synonym = SYNONYMS.get(key.lower())
+    return suggestion(synonym if synonym in known else key, known)
 
 
 def count(value: object, what: str, limit: int) -> int:

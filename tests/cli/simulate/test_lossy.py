@@ -34,6 +34,9 @@ def test_flag_and_file_describe_the_same_fault(tmp_path):
         ('lossy = "node1"', 'add loss = "30%"'),
         ('lossy = "node1"\nloss = 30', "such as 2% or a fraction such as 0.02, got 30\n"),
         ('lossy = "node1"\nloss = 0.3\nbatch = 2', "lossy does not take 'batch'; remove it\n"),
+        ("nodes = 2\nloss = 0.3", 'as in kill = 2 or cut = "zone1"\n'),
+        ('kind = "kill"\nnodes = 2', "it names no kind of fault; add one of kill"),
+        ("crash = 2", "did you mean 'kill'"),
         ('cut = "node1"\nloss = 0.3', "To set the scenario's loss, move it to the top"),
     ],
 )
