@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import pickle
 import shutil
@@ -249,3 +250,21 @@ def test_damaged_file_stops_a_start_but_no_running_node(file):
     file.unlink()
     assert local.changed() is None
     assert stored(file) == ring
+
+
+@pytest.mark.long
+def test_full_directory_is_not_blamed_on_the_keys(monkeypatch):
+    def fail(descriptor):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    monkeypatch.setattr(os, "fsync", fail)
+    monkeypatch.setattr("gossipgroups.cli.check.command._try_directory", lambda: fail(0))
+    monkeypatch.setattr("gossipgroups.runtime.split_check._may_settle", lambda rival, file: False)
+    with get_coordinator("gossip:///full", "first"):
+        wait_until(lambda: invoke("nodes", "--ask", "first").exit_code == 0)
+        for url in ("gossip:///full", f"gossip://127.0.0.1:{free_port()}/full"):
+            with pytest.raises(InvalidValue, match=r"per-user directory is unusable .*No space left"):
+                get_coordinator(url).start()
+        report = invoke("check").stdout
+    assert "No space left on device" in report
+    assert "keys" not in report.lower()
