@@ -53,6 +53,8 @@ class SeedList:
         """The names that do not exist. They count as no host."""
         self.closed_at: dict[Address, float] = {}
         """When each seed's port was last reported as closed, unless it has answered since."""
+        self._with_other_keys: set[Address] = set()
+        """The seeds that have sent a datagram under an unknown key, and have not answered or closed since."""
         self.vacated: set[str] = set()
         """The listed hosts that run no node, although they may be silent. Any news from there ends that."""
         self.answered: set[Address] = set()
@@ -78,6 +80,7 @@ class SeedList:
         has_new = not set(addresses).issubset(self.addresses)
         self.addresses, self.in_order = addresses, sorted(addresses)
         self.closed_at = {seed: self.closed_at[seed] for seed in addresses if seed in self.closed_at}
+        self._with_other_keys.intersection_update(addresses)
         self.vacated &= {*self.unresolved, *(seed.host for seed in addresses)}
         self._live_seeds = {}
         self._replied = {seed: self._replied[seed] for seed in addresses if seed in self._replied}
@@ -118,6 +121,7 @@ class SeedList:
     def on_answer(self, address: Address, sender: NodeId) -> None:
         """Record that another node has answered a ping to `address`, which need not be a seed."""
         self.closed_at.pop(address, None)
+        self._with_other_keys.discard(address)
         if address != self.own_address:
             self._own_addresses.discard(address)
         if address in self.addresses:
@@ -130,10 +134,13 @@ class SeedList:
         """Record a closed port."""
         if address in self.addresses:
             self.closed_at[address] = now
+            self._with_other_keys.discard(address)
 
-    def on_dropped_datagram(self, source: Address) -> None:
+    def on_dropped_datagram(self, source: Address, *, has_other_keys: bool) -> None:
         """Record that a port is open, although its process may have another key and will never answer."""
         self.closed_at.pop(source, None)
+        if has_other_keys and source in self.addresses:
+            self._with_other_keys.add(source)
 
     def on_own_ping(self, destination: Address, source: Address) -> bool:
         """Handle this node's own ping, and return whether it shows that `destination` leads to this node."""
@@ -186,6 +193,14 @@ class SeedList:
                 is_here = seed.host in own_hosts or _is_loopback(seed.host)
                 hosts.setdefault(own_host if is_here else seed.host, []).append(seed)
         return hosts
+
+    @property
+    def has_local_rival(self) -> bool:
+        """Whether a seed on this node's own host runs with other keys, and so in a cluster of its own."""
+        if not self._with_other_keys:
+            return False  # which saves grouping the seeds
+        here = self.by_host().get(self.own_address.host, ())
+        return not all(map(self._has_node, self._with_other_keys.intersection(here)))
 
     def missing_hosts(self) -> list[str]:
         """Return the hosts on which no seed is this node or has been found."""

@@ -5,7 +5,8 @@ A host *answers* if it has a node in this view, is *empty* if it reports its por
 IP version do not count, because they would count each host of a dual-stack name twice.
 
 A silent host is *occupied* if it reports one of two twin ports as closed, and is silent on the other. Its
-process has another key or is frozen, and may be running the jobs however many hosts answer.
+process has another key or is frozen, and may be running the jobs however many hosts answer. The node's own
+host always answers, but is occupied too if another seed there sends datagrams under an unknown key.
 """
 
 from __future__ import annotations
@@ -41,6 +42,8 @@ class Census(NamedTuple):
 def take_census(seeds: SeedList, state: State, now: float, *, occupied: AbstractSet[str]) -> Census:
     """Count the listed hosts. Those that are `occupied` count as such, although they may answer."""
     hosts, closed, ports = seeds.by_host(), _closed_seeds(seeds, now), seeds.ports_in_use()
+    if seeds.has_local_rival:
+        occupied = {*occupied, seeds.own_address.host}
     empty, silent, in_reach = set[str](), {*seeds.unresolved, *occupied}, set(occupied)
     for host in _hosts_without_node(seeds, state):
         if closed.issuperset([seed for seed in hosts[host] if seed.port in ports] or hosts[host]):

@@ -302,3 +302,19 @@ async def test_host_with_an_unmet_sibling_is_occupied_for_all_hosts(
             fleet.start("h0", "h1", "h2")
             assert (await fleet.time_until_running(15) == inf) is is_passed_on
             nursery.cancel_scope.cancel()
+
+
+async def test_seed_waits_while_another_on_its_host_has_other_keys(autojump_clock):
+    """Without a local socket, as with another per-user directory, the second start is not refused."""
+    with Network(seed=1, hosts=HOSTS) as network:
+        async with trio.open_nursery() as nursery:
+            fleet = Fleet(network, nursery, has_fixed_ports=False)
+            fleet.seeds, config = ["h0:7001", "h0:7002"], Config(local_socket=False)
+            fleet.start("h0.first", bind="0.0.0.0:7001", config=config)
+            assert await fleet.time_until_running() <= FOUND + SLACK
+            fleet.start("h0.second", bind="0.0.0.0:7002", config=config, keys=OTHER_KEYS)
+            await trio.sleep(HOLD + SLACK)
+            assert (fleet.overlaps, fleet.awaited_by("h0.second")) == ([], ["h0"])
+            await fleet.stop("h0.first")
+            assert await fleet.time_until_running() <= HOLD
+            nursery.cancel_scope.cancel()
