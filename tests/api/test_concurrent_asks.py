@@ -35,9 +35,11 @@ class Fleet:
     outcomes: Counter = field(default_factory=Counter)
     slow: dict = field(default_factory=dict)
     """The seconds of work for the requests that do not take `work`, by their numbers."""
+    stalled_until: float = 0.0
 
     async def handle(self, sender, value):
         self.handled[value[0]] += 1
+        await trio.sleep_until(self.stalled_until)
         await trio.sleep(self.slow.get(value[0], self.work))
         return [value[0], bytes(self.reply_size)]
 
@@ -153,6 +155,39 @@ async def test_slow_replies_do_not_get_the_rest_of_a_burst_refused(autojump_cloc
         for _ in range(8 * SHARED_SLOTS):
             nursery.start_soon(fleet.ask, 0, 5)
     fleet.check_all_answered_once()
+
+
+@pytest.mark.parametrize("after", [0, 0.05], ids=["cold start", "midway"])
+async def test_stall_of_a_handler_does_not_get_a_burst_refused(autojump_clock, after):
+    async with open_fleet(work=0.02) as fleet, trio.open_nursery() as nursery:
+        for _ in range(300):
+            nursery.start_soon(fleet.ask, 0, 5)
+        await trio.sleep(after)
+        fleet.stalled_until = trio.current_time() + 2.6
+    fleet.check_all_answered_once()
+
+
+@pytest.mark.parametrize("pause", [0, 0.003], ids=["burst", "stream"])
+async def test_outage_does_not_get_queued_requests_refused(autojump_clock, pause):
+    async def interrupt():
+        await trio.sleep(0.05)
+        fleet.network.partition({"h0"})
+        await trio.sleep(1.2)
+        fleet.network.heal()
+
+    async with open_fleet(work=0.02) as fleet, trio.open_nursery() as nursery:
+        nursery.start_soon(interrupt)
+        for _ in range(500):
+            nursery.start_soon(fleet.ask, 0, 2.8)
+            await trio.sleep(pause)
+    fleet.check_all_answered_once()
+
+
+async def test_one_request_finds_out_that_a_slow_start_was_no_stall(autojump_clock):
+    async with open_fleet(work=3) as fleet, trio.open_nursery() as nursery:
+        for _ in range(200):
+            nursery.start_soon(fleet.ask, 0, 5)
+    assert fleet.outcomes == {"answered": SHARED_SLOTS, "timeout": 1, "busy": 200 - SHARED_SLOTS - 1}
 
 
 async def test_request_that_was_never_sent_says_why(autojump_clock):

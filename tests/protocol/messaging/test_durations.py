@@ -4,17 +4,19 @@ from itertools import combinations
 
 import pytest
 
+from gossipgroups.protocol.messaging.call import GroupAsk
 from gossipgroups.protocol.messaging.congestion import Path
-from gossipgroups.protocol.messaging.link import Link
+from gossipgroups.protocol.messaging.link import Link, MemberAsk
 
 QUICK, SLOW = 0.1, 3.0
 
 
 def expected_after(durations):
     link = Link(b"node", timeout=0.5, path=Path(0.1))
+    request = MemberAsk(GroupAsk("g", "topic", b"", 5.0), "member", link, 0.0, 0.0)
     for seconds in durations:
-        link.record_duration("handler", seconds)
-    return link.expected_duration("handler")
+        link.record_duration(request, seconds)
+    return link.estimate(request.call.handler).seconds
 
 
 @pytest.mark.parametrize("slow_count", range(9))
