@@ -82,6 +82,31 @@ async def test_member_is_reached_or_listed_at_any_moment_of_a_short_outage(autoj
         assert (set(replies.values), replies.failed) == (set("abcd"), {})
 
 
+@pytest.mark.parametrize("cut_off", ["a", "d"], ids=["asker", "recipient"])
+async def test_open_call_outlasts_an_outage_of_three_seconds(autojump_clock, cut_off):
+    async def heal():
+        await trio.sleep(3)
+        assert "a" not in caches.coordinators["d"].get_members(GROUP) or "d" not in asker.get_members(GROUP)
+        caches.network.heal()
+
+    async with running_caches() as caches, trio.open_nursery() as nursery:
+        asker = caches.coordinators["a"]
+        caches.network.partition({cut_off})
+        nursery.start_soon(heal)
+        replies = await caches.ask("witness")
+        assert (set(replies.values), replies.failed) == (set("abcd"), {})
+
+
+@pytest.mark.parametrize(("silent", "least", "most"), [(False, 0, 2), (True, 6, 10)], ids=["kill", "loss"])
+async def test_open_call_waits_only_for_a_silent_node_and_not_for_long(autojump_clock, silent, least, most):
+    async with running_caches() as caches:
+        caches.network.crash("d", silent=silent)
+        started = trio.current_time()
+        replies = await caches.coordinators["a"].ask(GROUP, "evict", timeout=60)
+        assert replies.failed == {"d": "gone"}
+        assert least <= trio.current_time() - started < most
+
+
 async def test_asker_that_is_cut_off_lists_everybody_else(autojump_clock):
     async with running_caches() as caches:
         caches.network.partition({"a"})

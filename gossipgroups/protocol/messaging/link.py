@@ -163,6 +163,8 @@ class Link:
     """The number of requests in all queues."""
     turns: dict[Hashable, int] = field(default_factory=dict)
     """The number of each handler's latest request."""
+    is_awaited: bool = False
+    """Whether its node was declared dead, but may return. Only the requests that were sent are repeated."""
     closes_at: float = inf
     """When to stop polling a node that has left the cluster."""
     due: float = inf
@@ -249,7 +251,7 @@ class Link:
         due = [request for request in self.requests.values() if request.due <= now]
         polls = deque(sorted(due, key=lambda request: request.due))
         while True:
-            new = self._next_unsent(now)
+            new = None if self.is_awaited else self._next_unsent(now)
             if polls and (new is None or polls[0].due <= new.due):
                 yield polls.popleft()
             elif new is not None:

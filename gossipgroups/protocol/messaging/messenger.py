@@ -48,6 +48,11 @@ class Messenger:
         self.answerer.reply(request, status, value)
         self.deadline = -inf
 
+    def expect_returns(self, node_ids: frozenset[NodeId]) -> None:
+        """Keep the requests to these dead nodes open, and end those to the others."""
+        if self.asker.expect_returns(node_ids):
+            self.deadline = -inf
+
     def take_finished(self) -> list[GroupAsk]:
         """Return the calls that have finished since the last call."""
         finished, self.asker.finished = self.asker.finished, []

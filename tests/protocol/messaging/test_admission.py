@@ -11,7 +11,7 @@ from gossipgroups.protocol.groups.rules import Join
 from gossipgroups.protocol.messaging.call import GroupAsk
 from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.status import Status
-from gossipgroups.protocol.wire.messages import ANSWERED, MAX_MESSAGE, Answer, Ask, Cookie, Proof
+from gossipgroups.protocol.wire.messages import ANSWERED, MAX_MESSAGE, Answer, Ask, Cookie, Proof, Rumours
 from gossipgroups.protocol.wire.seal import TaggedSeal
 from tests.protocol.messaging.support import an_ask
 from tests.support.nodes import CLUSTER, NOTHING, Wire, a_node, an_address, meet, opened, sealed
@@ -88,6 +88,14 @@ def test_only_live_sender_runs_a_handler(node, status):
     node._merge(a_node(1, 1, status), 0.0)
     deliver(node, an_ask(1))
     assert len(node.messenger.take_incoming()) == (status in (Status.ALIVE, Status.SUSPECT))
+
+
+def test_dead_sender_is_told_so_that_it_can_refute_its_death(node):
+    meet(node, 1)
+    node._merge(dead := a_node(1, 1, Status.DEAD), 0.0)
+    node.datagrams(0.0)
+    _, sent = deliver(node, an_ask(1))
+    assert Rumours([dead.packed]) in sections_of(sent, Rumours)
 
 
 def test_sender_without_a_register_runs_no_handler(node):
