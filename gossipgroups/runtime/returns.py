@@ -1,7 +1,10 @@
 """Keeps track of the dead nodes that may still return, so that calls wait for them and `ask` lists them.
 
-A node is declared dead after about two seconds of silence, but TCP survives much longer outages. Times are in
-seconds.
+A node is declared dead after about two seconds of silence, but TCP survives much longer outages.
+
+A node that has lost most of the hosts is probably cut off itself, so its `ask` lists their members beyond
+that wait. Only losses that came together count, or machines that are replaced one by one would add up to a
+majority. Times are in seconds.
 """
 
 from __future__ import annotations
@@ -30,6 +33,8 @@ class Returns:
         self._suspected_at: dict[NodeId, float] = {}
         self._deadlines: dict[NodeId, float] = {}
         self._joined_at = inf
+        self._losses: set[NodeId] = set()
+        """The nodes that have fallen silent since this one last had a quiet moment with half of the hosts."""
 
     @property
     def next_deadline(self) -> float:
@@ -44,6 +49,8 @@ class Returns:
                 self._joined_at = min(self._joined_at, now)
             for node_id in live.lost - known_lost:
                 self._deadlines[node_id] = self._start_of_wait(node_id, now) + self._timeout
+                self._losses.add(node_id)
+            self._losses &= live.lost
             self._suspected_at = {node_id: self._suspected_at.get(node_id, now) for node_id in live.suspects}
             self._drop_settled(node)
         self._deadlines = {
@@ -52,6 +59,9 @@ class Returns:
             if now < deadline and not node.has_closed_port(node_id)
         }
         self.expected = frozenset(self._deadlines)
+        is_quiet = not self.expected and not node.state.live.silent
+        if is_quiet and not self._lost_majority(node):
+            self._losses.clear()
 
     def has_gone(self, replica: Replica, group: str, member: str) -> bool:
         """Return whether a member is known to have left, or to have failed for good."""
@@ -68,12 +78,26 @@ class Returns:
         return has_left or record.node_id not in self.expected
 
     def silent_members(self, node: Node, group: str, now: float) -> list[str]:
-        """Return the members that are missing from a group only because their nodes have just gone silent."""
+        """Return the members that are missing from a group only because their nodes have gone silent."""
         state = node.state
         if len(state.replica.nodes) == len(state.live):  # all are live, which spares each `ask` a scan
             return []
-        node_ids = [*(self.expected - state.live.disconnected), *self._silent_before_join(node, now)]
+        node_ids = {*(self.expected - state.live.disconnected), *self._silent_before_join(node, now)}
+        node_ids.update(self._lost_majority(node))
         return sorted({one.member for one in records_of(state.replica, node_ids) if one.group == group})
+
+    def _lost_majority(self, node: Node) -> list[NodeId]:
+        """Return the lost nodes that may still be running, if most of the hosts are silent."""
+        state, nodes = node.state, node.state.replica.nodes
+        silent = [one for one in self._losses - state.live.disconnected if not node.has_closed_port(one)]
+        lost = without_replaced(state, silent)
+        if not lost:
+            return []
+        # Suspects count, because a node that is cut off takes a minute to declare dozens of peers dead.
+        suspects = state.live.suspects - state.live.busy
+        hosts = {nodes[node_id].address.host for node_id in (*lost, *state.live.ids)}
+        heard_hosts = {nodes[node_id].address.host for node_id in state.live.ids if node_id not in suspects}
+        return lost if 2 * len(heard_hosts) < len(hosts) else []
 
     def _silent_before_join(self, node: Node, now: float) -> list[NodeId]:
         """Return the recent deaths that this node has not witnessed. Only silent nodes come with records."""

@@ -114,6 +114,25 @@ async def test_asker_that_is_cut_off_lists_everybody_else(autojump_clock):
             await trio.sleep(1)
             replies = await caches.coordinators["a"].ask(GROUP, "evict", timeout=0.1)
             assert set(replies.failed) == set("bcd")
+        await trio.sleep(120)
+        assert (await caches.ask("witness")).failed == dict.fromkeys("bcd", "gone")
+        caches.network.crash("d", silent=True)
+        caches.network.heal()
+        await trio.sleep(30)
+        replies = await caches.ask("witness")
+        assert (set(replies.values), replies.failed) == (set("abc"), {})
+
+
+@pytest.mark.parametrize(("lost", "pause"), [("cd", 0), ("bcd", 20)], ids=["half", "one by one"])
+async def test_losses_that_are_no_sign_of_being_cut_off_are_not_listed_for_long(autojump_clock, lost, pause):
+    async with running_caches() as caches:
+        if pause:
+            await caches.start("spare")
+        for name in lost:
+            caches.network.crash(name, silent=True)
+            await trio.sleep(pause)
+        await trio.sleep(20)
+        assert (await caches.ask("witness")).failed == {}
 
 
 @ASKERS

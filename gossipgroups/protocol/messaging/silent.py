@@ -17,7 +17,7 @@ from gossipgroups.protocol.ids import CLAIM_GROUPS, NodeId
 from gossipgroups.protocol.registers import MembershipRegister, NodeRegister
 from gossipgroups.protocol.state import State
 
-FELL_SILENT = b"its node has just fallen silent, and may still be running; the request was not sent"
+FELL_SILENT = b"its node has fallen silent, and may still be running; the request was not sent"
 MAX_AGE = 60
 """Seconds after a death for which a joining node gets the records. It applies its own `return_timeout`."""
 MAX_RECORDS = 64
