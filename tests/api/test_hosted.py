@@ -293,7 +293,7 @@ async def test_leaves_of_a_lost_node_reach_every_kind_of_reader(autojump_clock, 
         await b.settle()
         views = b.views("g")
         assert len((await anext(views)).members) == count
-        async with b.events("g", buffer=count) as events:
+        async with b.events("g") as events:
             network.crash("a", silent=True)
             await trio.sleep(120)
             assert {(await anext(events)).reason for _ in range(count)} == {"failed"}
