@@ -2,6 +2,8 @@
 
 tooz's partitioner reads the members before it watches the group, so a member that joins in between never
 enters the hash ring. This one watches first, and tolerates seeing a member twice.
+
+It leaves out hosted members, because they have no partitioner, so nobody would do their share of the work.
 """
 
 from __future__ import annotations
@@ -10,6 +12,8 @@ from contextlib import ExitStack
 from typing import Any
 
 from tooz import coordination, hashring, partitioner
+
+from gossipgroups.protocol.ids import encode_name
 
 MAX_WEIGHT = 1024
 """Maximum member weight. Peers choose their own weights, and each unit adds 32 points to the hash ring."""
@@ -34,26 +38,28 @@ class WatchingPartitioner(partitioner.Partitioner):
             undo.callback(coordinator.unwatch_join_group, group_id, self._on_member_join)
             coordinator.watch_leave_group(group_id, self._on_member_leave)
             undo.callback(coordinator.unwatch_leave_group, group_id, self._on_member_leave)
-            members = coordinator.get_members_with_capabilities(group_id).get()
+            members = coordinator.get_members(group_id).get()
+            for member in members:
+                self._add_member(member)
             undo.pop_all()
-        for member, capabilities in members.items():
-            self._set_weight(member, capabilities)
 
     def _on_member_join(self, event: coordination.MemberJoinedGroup) -> None:
-        try:
-            capabilities = self._coord.get_member_capabilities(self.group_id, event.member_id).get()
-        except coordination.MemberNotJoined, coordination.GroupNotCreated:
-            return  # the member already left; its leave event follows
-        self._set_weight(event.member_id, capabilities)
+        self._add_member(event.member_id)
 
     def _on_member_leave(self, event: coordination.MemberLeftGroup) -> None:
         if event.member_id in self.ring.nodes:
             self.ring.remove_node(event.member_id)
 
-    def _set_weight(self, member: bytes, capabilities: Any) -> None:
+    def _add_member(self, member: bytes) -> None:
+        try:
+            info = self._coord.get_member_info(self.group_id, member).get()
+        except coordination.MemberNotJoined, coordination.GroupNotCreated:
+            return  # the member already left; its leave event follows
         if member in self.ring.nodes:
             self.ring.remove_node(member)
-        self.ring.add_node(member, _weight(capabilities))
+        is_hosted = encode_name(info["node_name"]) != member
+        if not is_hosted:
+            self.ring.add_node(member, _weight(info["capabilities"]))
 
 
 def _weight(capabilities_untrusted: Any) -> int:

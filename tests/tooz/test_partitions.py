@@ -23,14 +23,16 @@ def test_member_joining_during_construction_enters_the_ring(
 ) -> None:
     coordinator, other = site.started(b"a"), site.started(b"b")
     coordinator.create_group(GROUP).get(LIMIT)
-    read = coordinator.get_members_with_capabilities
+    read = coordinator.get_members
 
     def read_while_another_joins(group_id: bytes) -> Any:
+        if not coordinator._hooks_leave_group:  # adding a watch reads the members too
+            return read(group_id)
         members = read(group_id).get(LIMIT) if moment == "after the read" else None
         other.join_group(group_id, {"weight": 3}).get(LIMIT)
         return _Completed(members) if members is not None else read(group_id)
 
-    monkeypatch.setattr(coordinator, "get_members_with_capabilities", read_while_another_joins)
+    monkeypatch.setattr(coordinator, "get_members", read_while_another_joins)
     partitioner = coordinator.join_partitioned_group(GROUP)
     coordinator.run_watchers()
     assert ring(partitioner) == {b"a": 1, b"b": 3}
@@ -63,6 +65,17 @@ def test_rejoin_updates_the_weight(site: Site) -> None:
     assert ring(partitioner) == {b"a": 1, b"b": 1}
     expected = hashring.HashRing([b"a", b"b"])
     assert partitioner.ring._partitions == expected._partitions, "stale points remain on the ring"
+
+
+def test_hosted_members_get_no_share(site: Site) -> None:
+    coordinator = site.started(b"a")
+    site.seed.join_group(GROUP, member_id="earlier", create=True).get(LIMIT)
+    partitioner = coordinator.join_partitioned_group(GROUP)
+    site.seed.join_group(GROUP, member_id="later").get(LIMIT)
+    site.started(b"\xff").join_partitioned_group(GROUP)
+    coordinator.run_watchers()
+    assert len(coordinator.get_members(GROUP).get(LIMIT)) == 4
+    assert ring(partitioner) == {b"a": 1, b"\xff": 1}
 
 
 def test_transient_member_is_removed_from_the_ring(site: Site) -> None:
@@ -103,15 +116,15 @@ def test_partitioner_for_missing_group_leaks_no_watch(site: Site) -> None:
     assert not coordinator._hooks_join_group
 
 
-@pytest.mark.parametrize("step", ["watch_join_group", "watch_leave_group", "get_members_with_capabilities"])
+@pytest.mark.parametrize("step", ["watch_join_group", "watch_leave_group", "get_member_info"])
 def test_failed_construction_leaks_no_watch(site: Site, monkeypatch: pytest.MonkeyPatch, step: str) -> None:
     coordinator = site.started(b"a")
 
     def fail(group_id: bytes, *_: Any) -> Any:
-        raise coordination.GroupNotCreated(group_id)
+        raise coordination.OperationTimedOut(step)
 
     monkeypatch.setattr(coordinator, step, fail)
-    with pytest.raises(coordination.GroupNotCreated):
+    with pytest.raises(coordination.OperationTimedOut):
         coordinator.join_partitioned_group(GROUP)
     assert not coordinator._hooks_join_group
     assert not coordinator._hooks_leave_group
