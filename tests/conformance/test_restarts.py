@@ -5,6 +5,7 @@ from functools import partial
 import pytest
 
 import gossipgroups as gg
+from gossipgroups.api.callbacks import awaiting
 from tests.conformance.hosts import Asyncio, Threads, on
 from tests.conformance.virtual import simulated
 
@@ -58,6 +59,26 @@ async def test_async_callback_gets_the_events_that_the_stop_kept_from_it(host, m
         async with host.enter(a.coordinator):
             await host.sleep(1)
     assert summary(log) == [("slow", 0), ("during", 0), ("queued", 0)]
+
+
+@simulated("asyncio")
+async def test_join_watch_gets_its_deferred_events_after_a_restart(host, monkeypatch):
+    async def handle(event):
+        log.append(event.member_id)
+        if event.member_id == "slow":
+            await host.sleep(100)
+
+    monkeypatch.setattr(awaiting, "MAX_QUEUED_EVENTS", 1)
+    log = []
+    async with host.open("peer") as peer:
+        async with host.open("a") as a:
+            a.watch_join_group("g", handle)
+            for name in ("slow", "queued", "deferred"):
+                await peer.join_group("g", create=True, member_id=name)
+                await host.sleep(1)
+        async with host.enter(a.coordinator):
+            await host.sleep(2)
+    assert log == ["slow", "deferred", "queued"]
 
 
 def record(log, event):

@@ -8,6 +8,7 @@ import pytest
 import trio
 
 import gossipgroups as gg
+from gossipgroups.api.callbacks import awaiting
 from gossipgroups.testing import Crash, Pause, Resume, Schedule, Wait
 from tests.conformance.virtual import hosts, simulated
 
@@ -313,6 +314,46 @@ async def test_watch_group_gets_net_updates_after_an_overflow(host, caplog):
         assert kinds(log) in [[JOIN] + [UPDATE] * count for count in range(1, 5)]
         assert log[-1].capabilities == 12
     assert "net changes" in caplog.text
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("slow", [JOIN, LEAVE], ids=["join", "leave"])
+@simulated(*LOOPS)
+async def test_join_and_leave_watches_get_net_changes_after_an_overflow(host, slow, monkeypatch, caplog):
+    async def note(event):
+        while isinstance(event, slow) and is_blocked:
+            await host.sleep(0.5)
+        latest[event.member_id] = type(event)
+
+    monkeypatch.setattr(awaiting, "MAX_QUEUED_EVENTS", 2)
+    is_blocked, latest = True, {}
+    async with host.open("a") as a:
+        a.watch_join_group("g", note)
+        a.watch_leave_group("g", note)
+        for member in "stuvwxyz":
+            await a.join_group("g", create=True, member_id=member)
+        for member in "stuvwxy":
+            await a.leave_group("g", member)
+        for member in "sx":
+            await a.join_group("g", member_id=member)
+        is_blocked = False
+        await host.sleep(5)
+        assert {member for member, kind in latest.items() if kind is JOIN} == set("sxz")
+    assert caplog.text.count("only net changes") == 1
+
+
+@simulated("asyncio")
+async def test_only_as_many_events_are_deferred_as_a_group_has_members(host, monkeypatch, caplog):
+    monkeypatch.setattr(awaiting, "MAX_QUEUED_EVENTS", 1)
+    monkeypatch.setattr(awaiting, "MAX_MEMBERS", 1)
+    async with host.open("a") as a:
+        a.watch_leave_group("g", slowly(host, 2, log := []))
+        for member in "wxyz":
+            await a.join_group("g", create=True, member_id=member)
+            await a.leave_group("g", member)
+        await host.sleep(9)
+    assert [event.member_id for event in log] == list("wxy")
+    assert caplog.text.count("dropped") == 1
 
 
 @pytest.mark.long
