@@ -1,4 +1,4 @@
-"""ASGI middleware: error containment, and the limits on who may read the page."""
+"""ASGI middleware: error containment, and the limits on who may read the page and the metrics."""
 
 from __future__ import annotations
 
@@ -15,6 +15,10 @@ _PROXY_HEADERS = ("forwarded", "via", "x-forwarded-", "x-real-ip")
 _NOT_LOOPBACK = (
     "only served to clients on loopback: tunnel with 'ssh -L' or 'kubectl port-forward' and open localhost, "
     "or start the node with --public-page\n"
+)
+_NOT_PRIVATE = (
+    "only served to direct clients with a private address: scrape each replica without a proxy, or pass "
+    "public_metrics=True to make_app\n"
 )
 
 
@@ -83,12 +87,27 @@ class LoopbackClientsOnly:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Handle one request."""
         headers, client = Headers(scope=scope), scope.get("client")
-        is_forwarded = any(name.startswith(_PROXY_HEADERS) for name in headers)
         is_on_loopback = client is not None and _is_loopback(client[0])
-        if is_on_loopback and _has_local_host(headers, self._name) and not is_forwarded:
+        if is_on_loopback and _has_local_host(headers, self._name) and not _is_forwarded(headers):
             await self._app(scope, receive, send)
         else:
             await PlainTextResponse(_NOT_LOOPBACK, 403)(scope, receive, send)
+
+
+class PrivateClientsOnly:
+    """Rejects the requests of a service's public clients, which come through a proxy or from the internet."""
+
+    def __init__(self, app: ASGIApp) -> None:
+        self._app = app
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Handle one request."""
+        client = scope.get("client")
+        is_from_internet = client is not None and _is_global(client[0])
+        if is_from_internet or _is_forwarded(Headers(scope=scope)):
+            await PlainTextResponse(_NOT_PRIVATE, 403)(scope, receive, send)
+        else:
+            await self._app(scope, receive, send)
 
 
 class PageIsOff:
@@ -100,6 +119,17 @@ class PageIsOff:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Handle one request."""
         await PlainTextResponse("not served: pass page=True to make_app\n", 404)(scope, receive, send)
+
+
+def _is_forwarded(headers: Headers) -> bool:
+    return any(name.startswith(_PROXY_HEADERS) for name in headers)
+
+
+def _is_global(host: str) -> bool:
+    try:
+        return ip_address(host).is_global
+    except ValueError:  # a name, such as that of Starlette's test client
+        return False
 
 
 def _has_local_host(headers: Headers, name: str) -> bool:

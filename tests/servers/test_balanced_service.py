@@ -301,6 +301,8 @@ def test_rolling_restarts_lose_no_conversation_and_keep_the_metrics_right(proces
     balancer = Balancer(processes, replicas, "ready")
     users = Users(balancer)
     check_steady_metrics(processes, prometheus, users)
+    with client_of(balancer.port) as public:
+        assert public.get("/gossip/metrics").status_code == 403
 
     with users.talking():
         for replica in replicas * RESTARTS:

@@ -1,4 +1,4 @@
-"""Who may read the live page and the members."""
+"""Who may read the live page, the members and the metrics."""
 
 import subprocess
 import sys
@@ -29,9 +29,42 @@ async def test_make_app_reveals_no_address_or_capability_by_default():
     assert not [path for path, reply in replies.items() if "secret" in reply.text or address in reply.text]
 
 
-def test_page_must_be_a_boolean():
-    with pytest.raises(gg.InvalidValue, match="'page' must be True or False, got 'false'"):
-        make_app(lambda: None, page="false")
+@pytest.mark.parametrize("name", ["page", "public_metrics"])
+def test_argument_that_opens_a_route_must_be_a_boolean(name):
+    with pytest.raises(gg.InvalidValue, match=f"'{name}' must be True or False, got 'false'"):
+        make_app(lambda: None, **{name: "false"})
+
+
+PRIVATE_CLIENTS = [
+    ((host, 1), {})
+    for host in ("127.0.0.1", "10.0.0.7", "::ffff:10.0.0.7", "100.64.0.7", "fd00::7", "testclient")
+] + [(None, {})]
+PUBLIC_CLIENTS = [
+    (("127.0.0.1", 1), {"X-Forwarded-For": "203.0.113.7"}),
+    (("10.0.0.7", 1), {"Forwarded": "for=10.0.0.8"}),
+    (("11.0.0.7", 1), {}),
+    (("::ffff:11.0.0.7", 1), {}),
+    (("2a00::7", 1), {}),
+]
+"""These addresses are only written into an ASGI scope."""
+
+
+@pytest.mark.parametrize(
+    ("arguments", "refused"), [({}, PUBLIC_CLIENTS), ({"public_metrics": True}, []), ({"page": True}, [])]
+)
+async def test_public_clients_get_the_metrics_only_if_the_program_says_so(arguments, refused):
+    with a_coordinator("a") as coordinator:
+        coordinator.create_group("customer").get()
+        app = make_app(coordinator, **arguments)
+        for client, headers in PRIVATE_CLIENTS + PUBLIC_CLIENTS:
+            transport = httpx.ASGITransport(app, client=client)
+            async with httpx.AsyncClient(
+                transport=transport, base_url="http://shop", headers=headers
+            ) as http:
+                ready, metrics = await http.get("/ready"), await http.get("/metrics")
+            expected = (403, False) if (client, headers) in refused else (200, True)
+            assert (metrics.status_code, "customer" in metrics.text) == expected, (client, headers)
+            assert ready.status_code == 200
 
 
 @pytest.mark.parametrize(
