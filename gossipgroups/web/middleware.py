@@ -95,16 +95,14 @@ class LoopbackClientsOnly:
 
 
 class PrivateClientsOnly:
-    """Rejects the requests of a service's public clients, which come through a proxy or from the internet."""
+    """Rejects the requests of a service's public clients."""
 
     def __init__(self, app: ASGIApp) -> None:
         self._app = app
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Handle one request."""
-        client = scope.get("client")
-        is_from_internet = client is not None and _is_global(client[0])
-        if is_from_internet or _is_forwarded(Headers(scope=scope)):
+        if is_public_client(scope):
             await PlainTextResponse(_NOT_PRIVATE, 403)(scope, receive, send)
         else:
             await self._app(scope, receive, send)
@@ -119,6 +117,13 @@ class PageIsOff:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Handle one request."""
         await PlainTextResponse("not served: pass page=True to make_app\n", 404)(scope, receive, send)
+
+
+def is_public_client(scope: Scope) -> bool:
+    """Return whether a request has come through a proxy, or from the internet."""
+    client = scope.get("client")
+    is_from_internet = client is not None and _is_global(client[0])
+    return is_from_internet or _is_forwarded(Headers(scope=scope))
 
 
 def _is_forwarded(headers: Headers) -> bool:
