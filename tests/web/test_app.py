@@ -309,11 +309,12 @@ def test_event_stream_reflects_each_change(run: Callable[[Test], None]) -> None:
             await wait_for(lambda: reader.groups() == {HTML: []}, reader.states)
             history = [item["text"] for item in reader.states[-1]["history"]]
             assert history == [
+                "this node started",
                 f"{HTML}: group created",
                 f"{HTML}: host-1 joined",
                 f"{HTML}: host-1 is gone (left)",
             ]
-            assert all(started_at <= item["time"] <= time.time() for item in reader.states[-1]["history"])
+            assert all(started_at <= item["time"] <= time.time() for item in reader.states[-1]["history"][1:])
             group.cancel_scope.cancel()
 
     run(test)
