@@ -8,6 +8,7 @@ import trio
 import gossipgroups as gg
 from gossipgroups.protocol.registers import NodeRegister
 from gossipgroups.protocol.snapshot import Snapshot
+from gossipgroups.protocol.state import State
 from gossipgroups.protocol.status import Status
 from gossipgroups.testing import SimulatedNetwork
 from gossipgroups.web.live import _nodes
@@ -28,13 +29,12 @@ def page_of(processes):
 @pytest.mark.parametrize(
     ("lives", "cards"),
     [
-        ([("dead", 1), ("left", 2)], [("left", 2, 1)]),
-        ([("dead", 1), ("dead", 2), ("dead", 3)], [("dead", 3, 2)]),
-        ([("left", 1), ("dead", 2)], [("dead", 2, 0)]),
-        ([("dead", 1), ("left", 2), ("alive", None)], [("alive", None, 1)]),
+        ([("dead", 100), ("left", 200)], [("left", 200, 1)]),
+        ([("dead", 100), ("dead", 200), ("dead", 300)], [("dead", 300, 2)]),
+        ([("left", 100), ("dead", 200)], [("dead", 200, 0)]),
+        ([("dead", 100), ("left", 200), ("alive", None)], [("alive", None, 1)]),
         ([("suspect", None), ("alive", None)], [("suspect", None, 0), ("alive", None, 0)]),
-        pytest.param([("dead", 1), ("left", 1)], [("left", 1, 1)], id="ages of whole seconds tie"),
-        pytest.param([("dead", 1), ("left", None)], [("left", None, 1)], id="the page's own node"),
+        pytest.param([("dead", 100), ("left", None)], [("left", None, 1)], id="the page's own node"),
     ],
 )
 def test_name_is_represented_by_its_latest_process(lives, cards):
@@ -43,6 +43,24 @@ def test_name_is_represented_by_its_latest_process(lives, cards):
         rows = page["nodes"] + page["gone"]
         assert [(row["status"], row["departed_at"], row["earlier_failures"]) for row in rows] == cards
         assert page["counts"]["dead"] == sum(status == "dead" for status, *_ in cards)
+
+
+@pytest.mark.parametrize("times", [(1, 1), (1, 5), (5, 1)])
+@pytest.mark.parametrize("statuses", [("dead", "left"), ("left", "dead")])
+def test_process_that_appeared_last_wins_among_close_departures(statuses, times):
+    page = page_of(zip(("w1", "w1"), statuses, times, strict=True))
+    assert [row["status"] for row in page["nodes"] + page["gone"]] == [statuses[-1]]
+
+
+def test_snapshots_keep_the_nodes_in_the_order_of_their_appearance():
+    first, second, third = (NodeRegister(an_id(n), 0, Status.ALIVE, an_address(n), "w1") for n in (1, 2, 3))
+    state, snapshot = State(an_id(0), forget_after=100), Snapshot()
+    for register in first, second, third, third.become(Status.LEFT), first.become(Status.DEAD):
+        state.merge(register, 0)
+        snapshot = snapshot.next(state, 0)
+    assert list(snapshot.registers) == [an_id(1), an_id(2), an_id(3)]
+    state.forget(second)
+    assert list(snapshot.next(state, 0).registers) == [an_id(1), an_id(3)]
 
 
 def test_unhealthy_nodes_come_first_and_those_that_left_are_apart():
