@@ -37,24 +37,57 @@
     return element;
   };
   const within = (element, ...children) => (element.append(...children), element);
-  // A redraw replaces the elements, so those with a `data-id` get back what the reader did to them.
+  const setText = (id, text) => {
+    if (find(id).textContent !== text) find(id).textContent = text;
+  };
+
+  // A redraw changes the existing elements, because replacing or moving one loses its selection, its focus and its
+  // scroll position. Siblings are matched by their `data-id`, and otherwise in order.
+  const keyOf = (part) => `${part.nodeName} ${part.dataset?.id}`;
+  const isInUse = (part) =>
+    getSelection().containsNode(part, true) ||
+    part.contains(document.activeElement) ||
+    [...(part.children ?? [])].some((child) => child.scrollTop);
+  const updatePart = (part, model) => {
+    if (part instanceof Text) {
+      if (part.data !== model.data) part.data = model.data;
+      return part;
+    }
+    for (const name of part.getAttributeNames()) {
+      if (name !== "open" && !model.hasAttribute(name)) part.removeAttribute(name); // the reader sets `open`
+    }
+    for (const { name, value } of model.attributes) {
+      if (part.getAttribute(name) !== value) part.setAttribute(name, value);
+    }
+    updateChildren(part, [...model.childNodes]);
+    return part;
+  };
+  const updateChildren = (parent, models) => {
+    const unmatched = Map.groupBy(parent.childNodes, keyOf);
+    const children = models.map((model) => {
+      const existing = unmatched.get(keyOf(model))?.shift();
+      return existing ? updatePart(existing, model) : model;
+    });
+    for (const part of [...unmatched.values()].flat()) part.remove();
+    let next = parent.firstChild;
+    for (const child of children) {
+      if (child === next || (child.parentNode === parent && isInUse(child))) {
+        while (next !== child) {
+          const overtaken = next; // it is inserted again in its turn
+          next = next.nextSibling;
+          overtaken.remove();
+        }
+        next = child.nextSibling;
+      } else {
+        parent.insertBefore(child, next);
+      }
+    }
+  };
   const draw = (id, content, children) => {
     const text = JSON.stringify([content, new Date().toDateString()]); // times get their date after midnight
     if (shown[id] === text) return;
     shown[id] = text;
-    const section = find(id);
-    const parts = () => [...section.querySelectorAll("[data-id]")];
-    const stateOf = (part) => ({ isOpen: part.open, top: part.scrollTop, hasFocus: part.contains(document.activeElement) });
-    const states = new Map(parts().map((part) => [part.dataset.id, stateOf(part)]));
-    const { scrollTop } = section;
-    section.replaceChildren(...children(content));
-    for (const part of parts()) {
-      const { isOpen, top, hasFocus } = states.get(part.dataset.id) ?? {};
-      if (isOpen) part.open = true;
-      if (top) part.scrollTop = top;
-      if (hasFocus) (part.querySelector("summary") ?? part).focus({ preventScroll: true });
-    }
-    section.scrollTop = scrollTop;
+    updateChildren(find(id), children(content));
   };
   const count = (number, one, many = `${one}s`) => `${number.toLocaleString("en")} ${number === 1 ? one : many}`;
   const duration = (seconds) => (seconds < 1 ? `${+(seconds * 1000).toFixed(1)}\u00a0ms` : `${seconds}\u00a0s`);
@@ -79,7 +112,7 @@
 
   const node = (row) =>
     within(
-      make("li", "", { "data-status": row.status }),
+      make("li", "", { "data-id": row.node_id, "data-status": row.status }),
       make("span", row.name),
       make("span", row.address, { class: "faint" }),
       ...statusOf(row),
@@ -88,7 +121,7 @@
 
   const member = (row) =>
     within(
-      make("li", "", { "data-status": row.status }),
+      make("li", "", { "data-id": row.member_id, "data-status": row.status }),
       make("span", row.member_id),
       ...statusOf(row),
       ...(row.capabilities_text === null ? [] : [make("code", row.capabilities_text)]),
@@ -96,8 +129,9 @@
 
   const group = ({ group_id, count: size, members }) => {
     const title = within(make("h3", `${group_id} `), make("span", count(size, "member")));
-    const list = within(make("ul", "", { "data-id": group_id }), ...members.map(member));
-    return within(make("div", "", { class: "group" }), title, list, ...more(size - members.length, "member", IN_MEMBERS));
+    const list = within(make("ul"), ...members.map(member));
+    const frame = make("div", "", { class: "group", "data-id": group_id });
+    return within(frame, title, list, ...more(size - members.length, "member", IN_MEMBERS));
   };
 
   const job = ({ id, group_id, key, state, majority, needs_attention, owners, warning, lines, warnings, omitted_count }) => {
@@ -113,7 +147,9 @@
     const list = within(
       make("ul"),
       ...warnings.map((text) => make("li", text, { class: "is-bad" })),
-      ...lines.map(([names, activity]) => within(make("li"), make("span", names), make("span", activity))),
+      ...lines.map(([names, activity]) =>
+        within(make("li", "", { "data-id": names }), make("span", names), make("span", activity)),
+      ),
       ...more(omitted_count, "member", IN_JOBS).map((note) => within(make("li"), note)),
     );
     return within(make("details", "", { class: "job", "data-id": id }), row, list);
@@ -125,7 +161,7 @@
 
   const calledMember = ({ member_id, address, problem, attempts, recent }, outcomes) =>
     within(
-      make("tr"),
+      make("tr", "", { "data-id": member_id }),
       within(
         make("th", "", { scope: "row" }),
         make("span", member_id),
@@ -147,10 +183,10 @@
       within(make("tbody"), ...members.map((row) => calledMember(row, outcomes))),
     );
     return within(
-      make("div", "", { class: "group" }),
+      make("div", "", { class: "group", "data-id": group_id }),
       within(make("h3", `${group_id} `), make("span", count(size, "member"))),
       ...(no_member ? [make("p", absence, { class: lacks_member ? "is-bad" : "faint" })] : []),
-      ...(size ? [within(make("div", "", { class: "attempts", "data-id": group_id, tabindex: 0 }), table)] : []),
+      ...(size ? [within(make("div", "", { class: "attempts", tabindex: 0 }), table)] : []),
       ...more(size - members.length, "member"),
     );
   };
@@ -184,10 +220,8 @@
     const isBad = BAD.has(event) || text.endsWith("(failed)") || text.endsWith("(not converged)");
     const line = make("span", text, { class: isBad ? "is-bad" : event === "NodeSuspected" ? "is-suspect" : "" });
     const isNew = newestShown !== null && time > newestShown;
-    const entry = details
-      ? within(make("details", "", { "data-id": `${time} ${text}` }), within(make("summary"), line), make("div", details))
-      : line;
-    return within(make("li", "", isNew ? { class: "is-new" } : {}), clock(time), entry);
+    const entry = details ? within(make("details"), within(make("summary"), line), make("div", details)) : line;
+    return within(make("li", "", { "data-id": `${time} ${text}`, class: isNew ? "is-new" : "" }), clock(time), entry);
   };
 
   // Upper bound of the histogram bucket that contains the quantile; null if it exceeds the last bucket.
@@ -235,20 +269,20 @@
     const unreachable = "Peers cannot reach this node at its advertised address.";
     const notice = notices[state.phase] ?? (state.reachable ? callsNotice(state.calls) : unreachable);
     find("notice").hidden = !notice;
-    if (find("notice").textContent !== notice) find("notice").textContent = notice;
+    setText("notice", notice);
     const wait = state.phase === "running" ? state.wait : null;
     find("wait").hidden = !wait;
     draw("wait", wait, () => (wait ? [make("span", wait)] : []));
     // After a restart, what is on the page came from another process, and perhaps from another cluster.
     find("data").hidden = find("seen-by").hidden = !state.counts;
     if (!state.counts) {
-      find("title").textContent = "gossipgroups";
+      setText("title", "gossipgroups");
       return;
     }
 
     const { counts, nodes, gone, groups, history, convergence } = state;
-    find("title").textContent = printable(state.cluster);
-    find("seen-by").textContent = `as ${printable(state.member_id)} sees it`;
+    setText("title", printable(state.cluster));
+    setText("seen-by", `as ${printable(state.member_id)} sees it`);
     document.title = `${counts.dead ? `${counts.dead} dead, ` : ""}${counts.alive} alive – ${printable(state.cluster)}`;
     draw("counts", { counts, group_count: state.group_count }, numbers);
     const items = (list, all) => [
@@ -259,7 +293,7 @@
     draw("nodes", [nodes, total], () => items(nodes, total));
     draw("gone", [gone, state.gone_count], () => items(gone, state.gone_count));
     find("earlier").hidden = !gone.length;
-    find("earlier-title").textContent = `${count(state.gone_count, "node has", "nodes have")} left`;
+    setText("earlier-title", `${count(state.gone_count, "node has", "nodes have")} left`);
     draw("groups", [groups, state.group_count], () =>
       groups.length
         ? [...groups.map(group), ...more(state.group_count - groups.length, "group", IN_MEMBERS)]
@@ -267,21 +301,20 @@
     );
     const { jobs, job_count, attention_count } = state;
     find("jobs-section").hidden = !job_count;
-    find("jobs-summary").textContent = attention_count ? `${count(attention_count, "needs", "need")} attention` : "";
+    setText("jobs-summary", attention_count ? `${count(attention_count, "needs", "need")} attention` : "");
     draw("jobs", [jobs, job_count], () => [...jobs.map(job), ...more(job_count - jobs.length, "job", IN_JOBS)]);
     drawCalls(state);
     draw("history", history, () => [...history].reverse().map(historyItem));
     newestShown = history.length ? history[history.length - 1].time : 0;
-    find("convergence").textContent = summary(convergence);
+    setText("convergence", summary(convergence));
     find("times").hidden = !convergence.count;
-    if (convergence.count) find("times").tBodies[0].replaceChildren(...bars(convergence));
+    if (convergence.count) updateChildren(find("times").tBodies[0], bars(convergence));
   };
 
   // Only "live" claims that the data is current. The style sheet dims the data in every other state.
   const connection = (state, text = state) => {
-    const badge = find("connection");
-    badge.dataset.state = document.body.dataset.state = state;
-    if (badge.textContent !== text) badge.textContent = text;
+    find("connection").dataset.state = document.body.dataset.state = state;
+    setText("connection", text);
     if (state !== "live") document.title = `${text} – ${find("title").textContent}`;
   };
 

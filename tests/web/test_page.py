@@ -587,3 +587,49 @@ def test_long_member_list_keeps_its_scroll_position(browser: webdriver.Chrome) -
         host.join_group("agents")
         wait_for_text(browser, "groups", "31 members")
         assert browser.execute_script(f"return {position}") == 200
+
+
+SELECT = """
+    const [selector, text] = arguments;
+    const walker = document.createTreeWalker(document.querySelector(selector), NodeFilter.SHOW_TEXT);
+    while (!walker.nextNode().data.includes(text));
+    const node = walker.currentNode, start = node.data.indexOf(text);
+    getSelection().setBaseAndExtent(node, start, node, start + text.length);
+"""
+
+
+@pytest.mark.long
+def test_selected_id_stays_selected_while_the_page_changes(browser):
+    with a_coordinator("host-1") as one, serving(one) as url:
+        one.join_group("workers", "first", create=True).get(WAIT)
+        browser.get(url)
+        wait_for_text(browser, "history", "host-1 joined")
+        for number, selector in enumerate(("#groups", "#history", "#seen-by")):
+            browser.execute_script(SELECT, selector, "host-1")
+            one.update_capabilities("workers", f"load {number}").get(WAIT)
+            one.join_group("workers", member_id=f"agent-{number}").get(WAIT)
+            one.create_group(f"earlier-{number}").get(WAIT)
+            wait_for_text(browser, "history", f"earlier-{number}")
+            wait_for_text(browser, "groups", f"load {number}", f"agent-{number}")
+            assert browser.execute_script("return getSelection().toString()") == "host-1", selector
+        members = browser.find_elements("css selector", ".group li > :first-child")
+        assert [member.text for member in members] == ["agent-0", "agent-1", "agent-2", "host-1"]
+        assert console_messages(browser) == []
+
+
+@pytest.mark.long
+def test_selected_id_stays_selected_while_its_row_moves(browser):
+    with a_coordinator("host-1") as one, serving(one) as url:
+        join(one, ["alpha", "beta", "gamma"])
+        counts, snapshot = one._handle.call_counts, one._handle.snapshot
+        counts.count_attempt("agents", "alpha", "succeeded", snapshot)
+        browser.get(url)
+        wait_for_text(browser, "calls", "gamma")
+        browser.execute_script(SELECT, "#calls", "gamma")
+        for _ in range(5):
+            counts.count_attempt("agents", "gamma", "outage", snapshot)
+        one.create_group("later").get(WAIT)
+        wait_for_text(browser, "calls", "gamma failing")
+        rows = browser.find_elements("css selector", "#calls tbody th > span")
+        assert [row.text for row in rows] == ["gamma", "alpha", "beta"]
+        assert browser.execute_script("return getSelection().toString()") == "gamma"
