@@ -11,7 +11,8 @@ from gossipgroups.protocol.registers import GroupRegister
 from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.runtime.history import HistoryEntries
 from gossipgroups.testing import SimulatedNetwork
-from gossipgroups.web.live import _describe_entry
+from gossipgroups.web.live import _describe_entry, _state
+from gossipgroups.web.moves import Moves
 
 
 async def run_node(name, seeds, group, task_status):
@@ -68,7 +69,9 @@ async def test_restarted_node_tells_what_it_found_from_what_happened(autojump_cl
         page = await start("page")
         await wait_for_line(page, "g: found")
         await start("carol", "g")
+        await wait_for_line(page, "g: carol joined")
         await alice.leave_group("g")
+        await wait_for_line(page, "g: alice is gone")
         await alice.join_group("g")
         await wait_for_line(page, "g: alice joined")
         lines = lines_of(page)
@@ -82,6 +85,34 @@ async def test_restarted_node_tells_what_it_found_from_what_happened(autojump_cl
         assert "node carol joined" in lines
         if len(seeds) > 1:  # a sole seed starts alone, and its peers then rejoin it
             assert not {"node alice joined", "node bob joined"} & set(lines)
+
+
+@pytest.mark.long
+async def test_job_that_a_restarted_seed_finds_has_not_just_started(autojump_clock):
+    async def wait_for_page(coordinator, moves):
+        with trio.fail_after(120):
+            while "alice" not in str(_state(coordinator, moves, has_gap=False)["jobs"]):
+                await trio.sleep(0.1)
+
+    async with hosts("page:7946") as (network, start), trio.open_nursery() as jobs:
+        first = await start("page")
+        alice = await start("alice", "g")
+        is_running = trio.Event()
+
+        async def work():
+            is_running.set()
+            await trio.sleep_forever()
+
+        jobs.start_soon(gg.run_in_one, alice, "g", work)
+        await is_running.wait()
+        await wait_for_page(first, Moves())
+        network.crash("page")
+        await wait_for_line(alice, "node page failed")
+        moves = Moves()
+        moves.update(Snapshot(), [])  # the page was open before the node had met anybody
+        await wait_for_page(await start("page"), moves)
+        assert not moves.rows
+        jobs.cancel_scope.cancel()
 
 
 @pytest.mark.parametrize(("delay", "is_listed"), [(0, False), (3600, True)])
