@@ -18,8 +18,8 @@ from gossipgroups.cli.simulate.observer import Observer
 from gossipgroups.cli.simulate.programs import Program, workload
 from gossipgroups.cli.simulate.result import Result
 from gossipgroups.cli.simulate.scenario import SUSPENDED, Change, Outage, Scenario, node_name, sides_of
+from gossipgroups.cli.simulate.waits import VotesByHost, Waits
 from gossipgroups.errors import first_exception
-from gossipgroups.formatting.waits import choose_waiting, describe_wait
 from gossipgroups.testing import NotSimulated
 from gossipgroups.testing.cluster import Cluster
 from gossipgroups.testing.schedule import run_in_virtual_time, runner_of
@@ -38,7 +38,7 @@ def simulate(
 ) -> Result:
     """Run a scenario with `program`, or the built-in workload. `on_second` is called every virtual second."""
     sockets = program is not None and program.sockets
-    final_waits: list[str] = []
+    wait_warnings: list[str] = []
     with _silenced(), ScenarioNetwork(scenario, seed, sockets=sockets) as network:
         function, backend = (partial(workload, scenario), "trio") if program is None else program.load()
         observer = Observer(scenario, seed, network.traffic, is_custom=program is not None, record=record)
@@ -46,7 +46,8 @@ def simulate(
         cluster = Cluster(network, network.hosts, run, function, recorder=observer.recorder, keep_going=True)
         try:
             run_in_virtual_time(
-                seed, partial(cluster.run, partial(_play, scenario, network, cluster, on_second, final_waits))
+                seed,
+                partial(cluster.run, partial(_play, scenario, network, cluster, on_second, wait_warnings)),
             )
         except BaseExceptionGroup as group:  # trio wraps Ctrl-C
             raise first_exception(group) from None
@@ -67,7 +68,7 @@ def simulate(
         raise NotSimulated(f"it seems to use {other}; pass --backend {other}\n{result.traceback.rstrip()}")
     if program is not None:
         result.warnings = list(_warnings(scenario, network, observer, result))
-    result.warnings += final_waits
+    result.warnings += wait_warnings
     return result
 
 
@@ -102,14 +103,21 @@ async def _play(
     network: ScenarioNetwork,
     cluster: Cluster,
     on_second: Callable[[], None] | None,
-    final_waits: list[str],
+    wait_warnings: list[str],
 ) -> None:
     next_second = 1
+    waits = Waits()
+    suspended: set[str] = set()
+
+    def read_votes() -> VotesByHost:
+        handles = cluster.recorder.running_handles()
+        return [(host, handle.stats.votes) for host, handle in handles if host not in suspended]
 
     async def sleep_until(time: float) -> None:
         nonlocal next_second
         while next_second < scenario.warm_up + time:  # also without a callback, to keep the task order
             await trio.sleep_until(next_second)
+            waits.add(next_second - scenario.warm_up, read_votes())
             next_second += 1
             if on_second is not None:
                 on_second()
@@ -129,10 +137,10 @@ async def _play(
         else:
             for slot in sorted(change.outage.slots):
                 _apply(cluster, change, node_name(slot))
+                if change.outage.kind in SUSPENDED:
+                    (suspended.add if change.is_start else suspended.discard)(node_name(slot))
     await sleep_until(scenario.duration)
-    counts = [(host, handle.stats.votes) for host, handle in cluster.recorder.running_handles()]
-    if waiting := choose_waiting(counts):
-        final_waits.append(f"at the end, {describe_wait(*waiting)}")
+    wait_warnings += waits.warnings(read_votes())
     cluster.recorder.close()
 
 

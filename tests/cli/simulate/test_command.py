@@ -326,3 +326,13 @@ def test_exit_of_a_program_does_not_prolong_the_recovery_from_a_fault() -> None:
 def test_ctrl_c_ends_the_command_quietly() -> None:
     result = invoke(f"--nodes 1 --program {AGENTS}:interrupted")
     assert (result.exit_code, result.stdout, result.stderr) == (130, "", "")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("fault", "count"), [("--power-off 2", 1), ("--pause 2", 1), ("--cut 1", 0)])
+def test_wait_that_has_ended_is_explained_unless_other_nodes_could_run_the_jobs(fault, count, tmp_path):
+    page = tmp_path / "run.html"
+    result = invoke(f"--nodes 4 --shards 8 {fault}:15s@1s --duration 25s --html {page}")
+    for text in (result.stderr, page.read_text("utf-8")):
+        assert text.count("jobs waited from") == count
+        assert text.count("it reaches only 2 of 4 voting hosts; absent: ") == count
