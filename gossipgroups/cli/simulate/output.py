@@ -272,9 +272,23 @@ def _job_lines(scenario: Scenario, rows: list[list[str]]) -> Iterator[str]:
     for title, cells in zip(["", "", *titles], [*headings, *rows], strict=True):
         start = title.ljust(width) if len(title) <= width else f"{title}\n{'':{width}}"
         yield (start + line(cells)).rstrip()
-        _, _, _, doubled, longest, *_ = cells
-        if title and doubled != "0":
-            yield f"  {doubled} shard(s) ran on several members at once, for up to {longest} s"
+        if title and (overlap := _describe_overlap(cells)):
+            yield f"  {overlap}"
+
+
+def _describe_overlap(cells: Sequence[str]) -> str | None:
+    _, _, _, doubled, longest, *_ = cells
+    if doubled == "0":
+        return None
+    return f"{doubled} shard(s) ran on several members at once, for up to {longest} s"
+
+
+def describe_overlaps(scenario: Scenario, jobs: JobSummary) -> Iterator[str]:
+    """Yield the terminal's sentence for each overlap, with its job and its phase."""
+    for name, rows in _job_rows(scenario, jobs).items():
+        for phase, cells in zip(scenario.phases, rows, strict=True):
+            if overlap := _describe_overlap(cells):
+                yield f"{overlap} ({name}; {_title(phase)})"
 
 
 def _headings(columns: Iterable[tuple[str, ...]]) -> Iterator[str]:

@@ -17,7 +17,8 @@ def run_page(scenario: Scenario, result: Result, seeds: Sequence[int], program: 
     description, record = output.describe(scenario), result.recording.json()
     introduction = f"{description}. The charts show seed {result.seed} (trace {result.trace})"
     introduction += f", and group {result.recording.group!r}." if len(result.groups) > 1 else "."
-    parts = [f'<p class="warning">Warning: {escape(warning)}.</p>' for warning in result.warnings]
+    warnings = [*output.describe_overlaps(scenario, result.jobs), *result.warnings]
+    parts = [f'<p class="warning">Warning: {escape(warning)}.</p>' for warning in warnings]
     parts += [
         table.html() for table in output.tables(scenario, result, output.describe_runs(seeds, result.engine))
     ]

@@ -259,8 +259,11 @@ def lane_colours(browser, section: int, seconds: float) -> list[str]:
 
 def test_lanes_show_owners_and_overlap(browser, tmp_path) -> None:
     flags = f"simulate --nodes 3 --shards 48 --cut 1:40s@1s --duration 45s --html {tmp_path}/run.html"
-    assert CliRunner().invoke(gossipgroups, [*flags.split(), "--set", "doubt_timeout=0"]).exit_code == 0
+    result = CliRunner().invoke(gossipgroups, [*flags.split(), "--set", "doubt_timeout=0"])
+    assert result.exit_code == 0
     visit(browser, (tmp_path / "run.html").as_uri())
+    sentence = re.search("48 shard.* at once.*", result.stdout)[0]
+    assert sentence in browser.find_element("css selector", "#summary > .warning:first-child").text
     assert len(set(lane_colours(browser, 0, -5))) == 3
     assert set(lane_colours(browser, 0, 38)) == {browser.execute_script("return colour('overlap')")}
     seek(browser, 38)
