@@ -21,12 +21,13 @@ from gossipgroups.settings.parsing import format_field, is_duration
 from gossipgroups.testing.latency import Uniform
 from gossipgroups.testing.page.lanes import label
 
+RECOVERY_COLUMN = ("reco-", "very,", "s")
 COLUMNS = (
     ("", "", "nodes"),
     *((callback, "delay", f"{figure},s") for callback in ("leave", "join") for figure in ("p50", "max")),
     ("", "uncon-", "verged"),
     ("", "false", "leaves"),
-    ("reco-", "very,", "s"),
+    RECOVERY_COLUMN,
     ("node", "sends", "pkt/s"),
     ("node", "sends", "kB/s"),
     ("node", "peak", "kB/s"),
@@ -297,6 +298,12 @@ def _headings(columns: Iterable[tuple[str, ...]]) -> Iterator[str]:
         yield heading.replace(",s", ", s").strip()
 
 
+def _recovery_first[T](row: Sequence[T]) -> list[T]:
+    """Reorder a row of `COLUMNS` for the page, of which a phone shows only the first columns."""
+    at = COLUMNS.index(RECOVERY_COLUMN)
+    return [row[at], *row[:at], *row[at + 1 :]]
+
+
 def table(scenario: Scenario, summary: Summary, source: str) -> Table:
     """Return one group's summary for the page."""
     rows = []
@@ -305,8 +312,14 @@ def table(scenario: Scenario, summary: Summary, source: str) -> Table:
             leaves = f"{figures.leave_callbacks:,}{_late(figures)}"
             evicted = f"{len(figures.evicted):,} {_evicted(figures)}" if figures.evicted else "0"
             title = "" if index else _title(phase) + name_targets(phase)
-            rows.append((title, side, *cells[side], leaves, evicted))
-    columns = ("phase", "side", *_headings(COLUMNS), "leaves", "live members that it dropped")
+            rows.append((title, side, *_recovery_first(cells[side]), leaves, evicted))
+    columns = (
+        "phase",
+        "side",
+        *_headings(_recovery_first(COLUMNS)),
+        "leaves",
+        "live members that it dropped",
+    )
     return Table(source, columns, tuple(rows))
 
 

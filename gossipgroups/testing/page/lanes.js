@@ -3,11 +3,15 @@
 
 // Builds the sections, and returns the function that updates them.
 function startLanes({ add, label, prepare, drawAxis, xOf, timeAt, plotWidth, LEFT, AXIS, seek }) {
-  const HEIGHT = 384, MAX_ROW = 16, TOP = 16, MIN_LABELLED_ROW = 12, MAX_KEY = 48;
+  const HEIGHT = 832, MAX_ROW = 16, TOP = 16, MIN_LABELLED_ROW = 12, NAME_HEIGHT = 11, NAME_MARGIN = 3;
   const OPEN_LANES = 1024, FEW_LANES = 64; // after the first, only sections of few lanes start open
-  // Owners are pale, and never red, so that gaps and overlaps stand out. Neighbouring numbers differ most.
-  const ownerColour = (host) =>
-    `hsl(${Math.round(50 + ((host * 0.618034) % 1) * 250)} 60% ${[76, 62, 86][host % 3]}%)`;
+  // Owners are light, and never red, so that gaps and overlaps stand out. No more colours than these can be told
+  // apart, so a larger cluster repeats them, and the lanes carry the owners' names.
+  const OWNER_COLOURS = [
+    "#8fd3f4", "#f2a950", "#4db896", "#d9b3f0", "#f5e663", "#7890f0",
+    "#b5e08c", "#d979b8", "#b8956a", "#ffcfd2", "#9aa7b0", "#a6ab32",
+  ];
+  const ownerColour = (host) => OWNER_COLOURS[host % OWNER_COLOURS.length];
   const layerOf = (workers) => (workers === null || workers.length === 1 ? 0 : workers.length ? 2 : 1);
   const workersAt = (lane, time) => last(lane, time)?.[1] ?? null;
 
@@ -43,6 +47,34 @@ function startLanes({ add, label, prepare, drawAxis, xOf, timeAt, plotWidth, LEF
       }
     });
     drawAxis(context, bottom);
+    drawOwnerNames(context, job.lanes, row);
+  }
+
+  function ownsThroughout(lane, host, from, to) {
+    const workers = workersAt(lane, from);
+    return workers?.length === 1 && workers[0] === host && countUntil(lane, from) === countUntil(lane, to);
+  }
+
+  // Names the owner where each of its spans begins. If lanes are thin, a name needs several with that owner.
+  function drawOwnerNames(context, lanes, row) {
+    const height = Math.ceil(NAME_HEIGHT / row); // in lanes
+    let above = []; // the names that may reach down into the current lane
+    Object.assign(context, { font: `${NAME_HEIGHT}px system-ui, sans-serif`, textAlign: "left", fillStyle: "#1b1f24" });
+    lanes.slice(0, lanes.length - height + 1).forEach((lane, shard) => {
+      above = above.filter(({ end }) => end > shard);
+      for (const [time, workers] of lane) {
+        if (workers?.length !== 1) continue;
+        const [host] = workers;
+        const left = xOf(time) + NAME_MARGIN;
+        const right = left + context.measureText(film.names[host]).width;
+        const isFree = right <= xOf(film.end) && above.every((name) => name.right < left || right < name.left);
+        const isOwned = (other) => ownsThroughout(other, host, timeAt(left), timeAt(right));
+        if (isFree && lanes.slice(shard, shard + height).every(isOwned)) {
+          context.fillText(film.names[host], left, TOP + (shard + height / 2) * row);
+          above.push({ left, right, end: shard + height });
+        }
+      }
+    });
   }
 
   function describe({ job, row, name }, { offsetX, offsetY }) {
@@ -60,7 +92,7 @@ function startLanes({ add, label, prepare, drawAxis, xOf, timeAt, plotWidth, LEF
   if (film.jobs.some(({ lanes }) => lanes.some((lane) => lane.some(([, workers]) => workers === null)))) {
     key("var(--unknown)", "returned");
   }
-  if (film.names.length <= MAX_KEY) film.names.forEach((name, host) => key(ownerColour(host), name));
+  if (film.names.length <= OWNER_COLOURS.length) film.names.forEach((name, host) => key(ownerColour(host), name));
 
   let laneCount = 0;
   const sections = film.jobs.map((job) => {

@@ -6,7 +6,8 @@
     correct: "correct view", partitioned: "correct for its side of a cut", stale: "sees unreachable members",
     incomplete: "misses reachable members", paused: "paused", down: "not running",
   };
-  const LEFT = 84, RIGHT = 14, TITLE = 30, PLOT = 100, ROWS = 240, ZONE_GAP = 4, AXIS = 26; // pixels
+  const LEFT = 84, RIGHT = 14, TITLE = 30, PLOT = 100, ROWS = 448, ZONE_GAP = 4, AXIS = 26; // pixels
+  const LINE = 14, MIN_SEPARATED_ROW = 4;
   const canvas = find("timeline");
   const context = canvas.getContext("2d");
 
@@ -55,9 +56,12 @@
   const plotWidth = () => canvas.clientWidth - LEFT - RIGHT;
   const xOf = (time) => LEFT + (time / film.end) * plotWidth();
   const timeAt = (x) => ((x - LEFT) / plotWidth()) * film.end;
-  const rowHeight = Math.max(1, Math.min(12, Math.floor(ROWS / film.names.length)));
-  const namesNodes = film.zones.length === 1 && rowHeight === 12;
-  const zoneHeight = (nodes) => Math.max(14, nodes.length * rowHeight) + ZONE_GAP;
+  const rowHeight = Math.max(1, Math.min(LINE, Math.floor(ROWS / film.names.length)));
+  const rowGap = rowHeight >= MIN_SEPARATED_ROW ? 1 : 0;
+  const rowsPerName = rowHeight === LINE ? 1 : Math.ceil((2 * LINE) / rowHeight);
+  // The page of a failed schedule has a zone for each host, whose name is on its row.
+  const headingHeight = ([name, nodes]) => (film.zones.length > 1 && name !== film.names[nodes[0]] ? LINE + 4 : 0);
+  const zoneHeight = (zone) => headingHeight(zone) + Math.max(LINE, zone[1].length * rowHeight) + ZONE_GAP;
 
   function label(context, text, x, y, align, width) {
     context.fillStyle = colour("text");
@@ -72,10 +76,12 @@
   function drawStates(top) {
     label(context, "State of each node", LEFT + 4, top + TITLE - 10, "left");
     let y = top + TITLE;
-    for (const [name, nodes] of film.zones) {
-      if (!namesNodes) label(context, name, LEFT - 6, y + (nodes.length * rowHeight) / 2, "right", LEFT - 8);
+    for (const zone of film.zones) {
+      const [name, nodes] = zone;
+      if (headingHeight(zone)) label(context, name, LEFT + 4, y + LINE / 2 + 2, "left", plotWidth());
       nodes.forEach((node, row) => {
-        if (namesNodes) label(context, film.names[node], LEFT - 6, y + (row + 0.5) * rowHeight, "right", LEFT - 8);
+        const rowTop = y + headingHeight(zone) + row * rowHeight;
+        if (row % rowsPerName === 0) label(context, film.names[node], LEFT - 6, rowTop + rowHeight / 2, "right", LEFT - 8);
         const track = film.tracks[node];
         // Errors are drawn last and at least a pixel wide, so that short ones stay visible.
         for (const errors of [false, true]) {
@@ -84,12 +90,12 @@
             if (errors !== (state === "stale" || state === "incomplete")) return;
             const x = Math.round(xOf(time));
             context.fillStyle = colour(state);
-            context.fillRect(x, y + row * rowHeight,
-              Math.max(1, Math.round(xOf(track[at + 1]?.[0] ?? film.end)) - x), rowHeight);
+            context.fillRect(x, rowTop,
+              Math.max(1, Math.round(xOf(track[at + 1]?.[0] ?? film.end)) - x), rowHeight - rowGap);
           });
         }
       });
-      y += zoneHeight(nodes);
+      y += zoneHeight(zone);
     }
     return y;
   }
@@ -166,7 +172,7 @@
   }
 
   function drawTimeline() {
-    const rows = film.zones.reduce((sum, [, nodes]) => sum + zoneHeight(nodes), 0);
+    const rows = film.zones.reduce((sum, zone) => sum + zoneHeight(zone), 0);
     if (!prepare(canvas, 6 + TITLE + rows + (film.totals ? 2 : 1) * (TITLE + PLOT) + AXIS)) return;
     let y = drawStates(6);
     y = drawPlot(y, "Members seen: smallest view (solid) and largest (faint)", viewRange);

@@ -28,6 +28,7 @@ from gossipgroups.testing.history import (
     ViewChange,
 )
 from gossipgroups.testing.page.history import history_page
+from gossipgroups.testing.page.lanes import Lanes
 from sims.__main__ import main
 from tests.support.browser import WAIT, chromium, console_messages, emulate
 
@@ -120,7 +121,7 @@ def test_timeline_is_drawn_and_seeks(browser, page) -> None:
     assert cells(browser)[0] == ("partitioned", "4")
     pixel = browser.execute_script(
         "const canvas = arguments[0];"
-        "return [...canvas.getContext('2d').getImageData(canvas.width / 2, 40, 1, 1).data];",
+        "return [...canvas.getContext('2d').getImageData(canvas.width / 2, 60, 1, 1).data];",
         timeline,
     )
     assert "#{:02x}{:02x}{:02x}".format(*pixel) == browser.execute_script("return colour('partitioned')")
@@ -205,6 +206,36 @@ def test_200_nodes_are_legible(browser, tmp_path, width: int) -> None:
         ".every(cell => cell.scrollWidth <= cell.clientWidth)"
     )
     assert console_messages(browser) == []
+
+
+RECORD_TEXTS = """
+    window.texts = [];
+    CanvasRenderingContext2D.prototype.fillText = function (text) { texts.push([this.canvas.id, text]); };
+"""
+
+
+@pytest.mark.parametrize(("nodes", "zones", "shards"), [(8, 1, 8), (24, 3, 1024)])
+def test_phone_shows_the_names_of_rows_and_owners_and_the_recovery_time(
+    browser, tmp_path, nodes, zones, shards
+):
+    scenario = build({"nodes": nodes, "zones": zones})
+    names, lanes, traffic = [f"node{slot + 1}" for slot in range(nodes)], Lanes(), Traffic(scenario)
+    for shard in range(shards):
+        lanes.add(JobChange(0, names[shard * nodes // shards], JobName("g", "", shards), shard, "started"))
+    recording = Recording(scenario, traffic, lanes=lanes)
+    views = Views(scenario)
+    views.set_running(-scenario.warm_up, 0, is_running=True)
+    result = Result(1, "", {"workers": summarise(scenario, views, traffic)}, recording)
+    (tmp_path / "run.html").write_text(run_page(scenario, result, [1]), "utf-8")
+    visit(browser, (tmp_path / "run.html").as_uri())
+    browser.execute_script(RECORD_TEXTS)
+    emulate(browser, 360, 900)  # redraws the charts
+    WebDriverWait(browser, WAIT, 0.02).until(lambda _: browser.execute_script("return texts.length"))
+    texts = browser.execute_script("return texts")
+    for canvas in ("timeline", ""):
+        assert set(names) <= {text for drawn_on, text in texts if drawn_on == canvas}, canvas
+    recovery = browser.find_element("xpath", "//th[starts-with(., 'reco')]").rect
+    assert recovery["x"] + recovery["width"] <= 360 - 16
 
 
 def test_recording_is_bounded() -> None:
