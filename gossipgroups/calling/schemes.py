@@ -7,6 +7,7 @@ So the scheme is `https` unless a transport says otherwise.
 
 from __future__ import annotations
 
+from collections.abc import Container
 from typing import Any
 
 HTTP_HOST_HEADER = "gossipgroups-http-host"
@@ -24,14 +25,18 @@ def declare_scheme(request: Any, scheme: str) -> None:
 
 
 class CallersScheme:
-    """ASGI middleware for a sealed server, whose connections look plain to uvicorn."""
+    """ASGI middleware for a sealed server, whose connections look plain to uvicorn.
 
-    def __init__(self, app: Any) -> None:
-        self._app = app
+    `plain_clients` has the addresses of those that really are, because the node accepts `plain`.
+    """
+
+    def __init__(self, app: Any, plain_clients: Container[object]) -> None:
+        self._app, self._plain_clients = app, plain_clients
 
     async def __call__(self, scope: dict[str, Any], receive: Any, send: Any) -> None:
         """Correct the scheme, and run the application."""
-        if scope["type"] in _SCHEMES_WITH_TLS and not _has_asked_for_http(dict(scope["headers"])):
+        has_tls = scope["type"] in _SCHEMES_WITH_TLS and scope.get("client") not in self._plain_clients
+        if has_tls and not _has_asked_for_http(dict(scope["headers"])):
             scope["scheme"] = _SCHEMES_WITH_TLS[scope["type"]]
         await self._app(scope, receive, send)
 

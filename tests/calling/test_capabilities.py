@@ -10,7 +10,7 @@ import pytest
 from gossipgroups import InvalidValue, LimitExceeded, MemberAlreadyJoined, get_coordinator
 from gossipgroups.api.base import latest_handle_of
 from gossipgroups.calling import Server, advertised
-from gossipgroups.calling.rules.choice import DRAINING, PORT, SEALED_PORT
+from gossipgroups.calling.rules.choice import DRAINING, OPEN, PORT, SEALED_PORT
 from gossipgroups.protocol.registers import MAX_CAPABILITIES
 from gossipgroups.testing import Constant, Line
 from tests.calling.world import GROUP, URL, client_of, config_of, reply, simulated
@@ -43,19 +43,21 @@ async def published(coordinator):
 async def test_update_replaces_all_but_the_port_and_the_server_keeps_the_result(world, port_name, member_id):
     async def program(coordinator):
         server = server_of(coordinator, member_id)
+        mark = {}
         if port_name == PORT:
             server.admit_anyone()
+            mark = {OPEN: True}
         async with running(server), client_of(httpx2, coordinator) as client:
             assert await coordinator.update_capabilities(GROUP, {"load": 3}, member_id=member_id)
-            assert await published(coordinator) == {"load": 3, port_name: 80}
+            assert await published(coordinator) == {"load": 3, port_name: 80, **mark}
             assert (await client.get("/")).text == "served"
             await server.update(zone="b")
-            assert await published(coordinator) == {"load": 3, "zone": "b", port_name: 80}
+            assert await published(coordinator) == {"load": 3, "zone": "b", port_name: 80, **mark}
         server.config.port = 81
         async with running(server):
-            assert await published(coordinator) == {"load": 3, "zone": "b", port_name: 81}
+            assert await published(coordinator) == {"load": 3, "zone": "b", port_name: 81, **mark}
             await coordinator.update_capabilities(GROUP, {PORT: 18000}, member_id=member_id)
-            assert await published(coordinator) == {port_name: 18000}
+            assert await published(coordinator) == {port_name: 18000, **mark}
 
     await world.call(program)
 

@@ -9,6 +9,7 @@ import pytest
 
 from gossipgroups import InvalidValue, owner
 from gossipgroups.calling import Clients, Connection, advertised
+from gossipgroups.calling.rules.choice import OPEN
 from tests.calling.world import GROUP, simulated
 
 in_both = pytest.mark.parametrize("backend", ["asyncio", "trio"])
@@ -168,7 +169,10 @@ async def test_proxy_counts_as_a_coordinator_but_a_mock_is_refused(world):
 
         with pytest.raises(InvalidValue, match="'coordinator' must come from"):
             await advertised(Mock(), GROUP, {"port": 1}).__aenter__()
-        async with advertised(Proxy(), GROUP, {"port": 1}), Clients(Proxy(), GROUP, connect, ()) as clients:
+        async with (
+            advertised(Proxy(), GROUP, {OPEN: True, "port": 1}),
+            Clients(Proxy(), GROUP, connect, ()) as clients,
+        ):
             assert await clients.call(name_of) == coordinator.member_id
 
     await world.call(program)

@@ -13,7 +13,7 @@ from starlette.applications import Starlette
 import gossipgroups as gg
 from gossipgroups.api.base import latest_handle_of
 from gossipgroups.calling import Server, advertised, member_lifespan
-from gossipgroups.calling.rules.choice import DRAINING
+from gossipgroups.calling.rules.choice import DRAINING, SEALED_PORT
 from tests.calling.world import GROUP, URL, client_of, config_of, reply, simulated
 
 
@@ -205,7 +205,7 @@ async def test_advertised_member_gets_no_new_calls_during_the_cleanup_of_jobs(wo
 
     async def program(coordinator):
         coordinators.append(coordinator)
-        async with advertised(coordinator, GROUP, {"port": 80}):
+        async with advertised(coordinator, GROUP, {SEALED_PORT: 80}):
             await gg.run_in_one(coordinator, GROUP, job)
 
     async def caller(coordinator):
@@ -216,7 +216,7 @@ async def test_advertised_member_gets_no_new_calls_during_the_cleanup_of_jobs(wo
     coordinators = []
     world.start("a", program)
     world.later(3, world.terminate, "a")
-    assert await world.call(caller) == ({"port": 80}, {"port": 80, "load": 1, DRAINING: True})
+    assert await world.call(caller) == ({SEALED_PORT: 80}, {SEALED_PORT: 80, "load": 1, DRAINING: True})
 
 
 @simulated

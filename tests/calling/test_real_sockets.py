@@ -50,6 +50,7 @@ def test_thread_calls_a_server_in_another_thread_over_tls_and_ipv6(certificate, 
 
     with get_coordinator("gossip:///calls?bind=[::1]:0", "client", seeds=()) as coordinator:
         server = Server(config_of(echo, host="::1", ssl_certfile=certificate), coordinator, GROUP)
+        server.admit_anyone()
         (thread := threading.Thread(target=lambda: asyncio.run(server.serve()))).start()
         try:
             for http in (httpx, httpx2):
@@ -73,6 +74,7 @@ def test_tls_stop_waits_for_a_late_reader_but_not_for_idle_connections(coordinat
 
     config = config_of(download, host="127.0.0.1", ssl_certfile=certificate)
     server, run_loop = Server(config, coordinator, GROUP), pytest.importorskip(loop).run
+    server.admit_anyone()
     inner = httpx2.HTTPTransport(verify=trusting(certificate))
     transport = GroupTransport(coordinator, GROUP, transport=inner)
     with ThreadPoolExecutor() as threads, httpx2.Client(transport=transport, timeout=LIMIT) as client:
@@ -110,6 +112,7 @@ def test_tls_connection_ends_when_its_reply_has_left_the_kernel(coordinator, cer
         return client
 
     server = Server(config_of(download, ssl_certfile=certificate), coordinator, GROUP)
+    server.admit_anyone()
     connections = server.server_state.connections
     with ThreadPoolExecutor() as threads, ExitStack() as cleanup:
         listener = cleanup.enter_context(socket.create_server(("127.0.0.1", 0)))
@@ -145,6 +148,7 @@ def test_tls_websocket_client_can_acknowledge_its_backlog_during_the_stop(coordi
 
     config = config_of(send_and_close, ssl_certfile=certificate, timeout_graceful_shutdown=LIMIT)
     server = Server(config, coordinator, GROUP)
+    server.admit_anyone()
     with ThreadPoolExecutor() as threads, ExitStack() as cleanup:
         listener = cleanup.enter_context(socket.create_server(("127.0.0.1", 0)))
         serving = threads.submit(run_loop, server.serve([listener]))

@@ -83,6 +83,8 @@ class World:
         async def program(coordinator):
             settings = config_of(app or self._app_of(name), **config or {})
             self.servers[name] = Server(settings, coordinator, GROUP, **capabilities)
+            if settings.is_ssl:
+                self.servers[name].admit_anyone()
             await self.servers[name].serve()
 
         self.start(name, program)

@@ -24,6 +24,8 @@ Where = Callable[[str, Any], object]
 PORT = "port"
 SEALED_PORT = "gossipgroups.port"
 """The capability of a port that requires the cluster's key. A caller that knows no TLS skips its member."""
+OPEN = "gossipgroups.open"
+"""The capability of a member whose program has asked for a port that does not require the cluster's key."""
 DRAINING = "gossipgroups.draining"
 """The capability of a member that only finishes its conversations. No program uses such a name already."""
 APERTURE = 8
@@ -94,6 +96,11 @@ class Need(NamedTuple):
 def is_sealed(capabilities: object) -> bool:
     """Return whether a member's server requires the cluster's key."""
     return isinstance(capabilities, dict) and SEALED_PORT in capabilities
+
+
+def is_open_on_purpose(capabilities: object) -> bool:
+    """Return whether a member's program has asked for a port that does not require the cluster's key."""
+    return isinstance(capabilities, dict) and capabilities.get(OPEN) is True
 
 
 def port_of(capabilities: object) -> int | None:

@@ -13,12 +13,23 @@ from gossipgroups.api.blocking import BlockingCoordinator
 from gossipgroups.api.coordinator import Coordinator
 from gossipgroups.calling.arguments import check_coordinator
 from gossipgroups.calling.loops import TimeLimit, shielded, sleep
-from gossipgroups.calling.rules.choice import DRAINING, PORT, SEALED_PORT
+from gossipgroups.calling.rules.choice import (
+    DRAINING,
+    OPEN,
+    PORT,
+    SEALED_PORT,
+    is_open_on_purpose,
+    is_sealed,
+    port_of,
+)
+from gossipgroups.calling.server.tls import Encryption, encryption_of
 from gossipgroups.errors import GossipError, InvalidValue, LimitExceeded, shortened
+from gossipgroups.process.futures import Future
 from gossipgroups.protocol.groups.rules import Leave, Update
 from gossipgroups.protocol.ids import check_name
 from gossipgroups.protocol.registers import encode_capabilities
 from gossipgroups.runtime.calls import Operation
+from gossipgroups.runtime.handle import NodeHandle
 
 GRACE = 1.0
 """Seconds for which a server keeps accepting after its leave, for the requests that are on their way."""
@@ -51,21 +62,28 @@ async def advertised(
     Args:
         coordinator: The coordinator of this process. If it is still starting, the entry waits for it.
         group: The group to join, which is created if necessary.
-        capabilities: What the member publishes. Callers need a port. With a plain `"port"`, their calls are
-            not encrypted, so use the result of `ServerTLS.capabilities`. `update_capabilities` keeps the
-            port, unless it is given another.
+        capabilities: What the member publishes. Callers need a port, so use the result of
+            `ServerTLS.capabilities`. For a server that is meant to take calls without the cluster's key, pass
+            `{"port": port, "gossipgroups.open": True}`. `update_capabilities` keeps both entries, unless it
+            is given others.
         member_id: The id of a hosted member, by default the coordinator's own.
 
     Raises:
+        InvalidValue: The coordinator requires a key, but the port is neither sealed nor marked as open. If
+            the removal of `plain` causes that, the block is cancelled, so that the program stops its server.
         MemberAlreadyJoined: A running process holds the id.
     """
     check_coordinator(coordinator)
+    _refuse_if_exposed(latest_handle_of(coordinator), group, capabilities)
     latest = copy(capabilities)
 
     def update(new: object) -> Operation:
         nonlocal latest
         if (port := select_port(latest)) and not select_port(new):
             new = require_dict(new, group) | port
+        if is_open_on_purpose(latest):
+            new = {OPEN: True} | require_dict(new, group)
+        _refuse_if_exposed(latest_handle_of(coordinator), group, new)
         takes_calls = latest_handle_of(coordinator).takes_work or not select_port(new)
         operation = send_update(coordinator, group, new if takes_calls else as_draining(new), member_id)
         latest = copy(new)
@@ -79,9 +97,61 @@ async def advertised(
         listeners = latest_handle_of(coordinator).intake_listeners
         listeners[announce_intake] = None
         try:
-            yield
+            async with _until_exposed(latest_handle_of(coordinator), group, lambda: latest):
+                yield
         finally:
             del listeners[announce_intake]
+
+
+def _is_exposed(handle: NodeHandle, capabilities: object) -> bool:
+    """Return whether a node that requires a key would have an open port that nobody has asked for."""
+    has_plain_port = port_of(capabilities) is not None and not is_sealed(capabilities)
+    is_open_by_accident = has_plain_port and not is_open_on_purpose(capabilities)
+    return is_open_by_accident and encryption_of(handle) is Encryption.REQUIRED
+
+
+def _refuse_if_exposed(handle: NodeHandle, group: Name, capabilities: object) -> None:
+    if _is_exposed(handle, capabilities):
+        raise InvalidValue(
+            f"cannot advertise the plain port {port_of(capabilities)} in group {group!r}, because the "
+            "cluster has a key; seal the server with ServerTLS, and publish tls.capabilities(port), or add "
+            f"the capability {OPEN!r}: True to let anyone call it"
+        )
+
+
+@asynccontextmanager
+async def _until_exposed(
+    handle: NodeHandle, group: Name, read_capabilities: Callable[[], object]
+) -> AsyncIterator[None]:
+    """End the block when the removal of `plain` exposes its port. Only the program can close that port."""
+    if encryption_of(handle) is Encryption.REQUIRED:
+        yield
+        return
+    ended: Future[None] = Future()
+
+    def watch_keys() -> None:
+        """Run in the gossip loop, after each change."""
+        changed = handle.changed
+        if _is_exposed(handle, read_capabilities()):
+            ended.set_result(None)
+        elif not ended.done():
+            changed.call_when_done(watch_keys)
+
+    watch_keys()
+    limit = TimeLimit(cut_by=ended)
+    try:
+        async with limit:
+            yield
+    except TimeoutError:
+        if not limit.has_expired:
+            raise
+        raise InvalidValue(
+            f"cannot keep advertising the plain port {port_of(read_capabilities())} in group {group!r}, "
+            "because the cluster has enabled encryption; restart the server with ServerTLS, or add the "
+            f"capability {OPEN!r}: True to let anyone call it"
+        ) from None
+    finally:
+        ended.set_result(None)
 
 
 def as_draining(capabilities: Any) -> Any:

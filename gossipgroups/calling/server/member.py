@@ -11,7 +11,7 @@ from gossipgroups.api.arguments import Name
 from gossipgroups.api.base import latest_handle_of, snapshot_of
 from gossipgroups.api.blocking import BlockingCoordinator, Request
 from gossipgroups.calling.loops import current_time, wait_until_done
-from gossipgroups.calling.rules.choice import DRAINING, PORT, SEALED_PORT, parse_port, port_of
+from gossipgroups.calling.rules.choice import DRAINING, OPEN, PORT, SEALED_PORT, parse_port, port_of
 from gossipgroups.calling.server.address import (
     bound_address,
     check_port,
@@ -56,6 +56,7 @@ class ServerMember:
         self._given_port = check_port(self.capabilities)
         self.is_sealed = True
         """Whether the port is published as sealed. Until the start, the longer name gets room."""
+        self.is_open_on_purpose = False
         self._may_drain = self._is_draining = self._is_withdrawn = False
         self._lock = RLock()
         """Held from reading the capabilities until they are queued, so that the latest are sent last."""
@@ -74,6 +75,16 @@ class ServerMember:
         with self._lock:
             self._store(self.capabilities, changes)
             return self._publish()
+
+    def set_sealed(self, is_sealed: bool) -> None:
+        """Tell callers whether to use TLS. Raises `LimitExceeded` if the port's new name has no room."""
+        with self._lock:
+            if is_sealed == self.is_sealed:
+                return
+            old_name, self.is_sealed = self._port_name, is_sealed
+            if old_name in self.capabilities:
+                self.capabilities[self._port_name] = self.capabilities.pop(old_name)
+            _ = self._publish()
 
     def keep_room_for_drain(self) -> None:
         """Count the capability of a drain towards the size limit, because a stop could not make room."""
@@ -108,11 +119,12 @@ class ServerMember:
             self.capabilities.pop(PORT if self.is_sealed else SEALED_PORT, None)
             self.capabilities[self._port_name] = port
             joined_with = dict(self.capabilities)
+            published = self._to_publish(joined_with, is_draining=False)
         async with advertised_with(
             self._replace,
             self._coordinator,
             self._group,
-            joined_with,
+            published,
             self._member_id,
             lambda: not self._is_withdrawn,
         ):
@@ -237,11 +249,13 @@ class ServerMember:
             encode_capabilities(self._to_publish(capabilities | {PORT: MAX_PORT}, is_draining=True))
 
     def _to_publish(self, capabilities: dict[str, Any], *, is_draining: bool) -> dict[str, Any]:
-        """Return the capabilities as callers see them: with the port's right name, and that of a drain."""
+        """Return the capabilities as callers see them: with the port's right name, and the server's state."""
         published = {
             self._port_name if name in (PORT, SEALED_PORT) else name: value
             for name, value in capabilities.items()
         }
+        if self.is_open_on_purpose:
+            published[OPEN] = True
         if is_draining:
             published[DRAINING] = True
         if self._is_withdrawn:

@@ -3,6 +3,9 @@
 asyncio's own layer does not suit a server whose every connection has TLS. It keeps a buffer of 256 KiB for
 each, gives no reason to a client that it refuses, and delays a stop for up to a minute if a client is silent
 in a handshake or a close. Through this one, uvicorn sees a plain connection from the moment it is accepted.
+
+Until its node requires a key, a port takes both TLS and plain connections, which differ in their first byte.
+So a cluster can enable encryption without a restart of its servers.
 """
 
 from __future__ import annotations
@@ -11,11 +14,13 @@ import asyncio
 import ssl
 from collections.abc import Iterator
 from contextlib import suppress
+from math import inf
 from typing import Any, cast
 
 from gossipgroups.api.arguments import Name
 from gossipgroups.calling.log import logger
-from gossipgroups.calling.tls.keychain import has_revoked_key
+from gossipgroups.calling.loops import current_time
+from gossipgroups.calling.tls.keychain import REMOVAL_GRACE, has_revoked_key
 from gossipgroups.protocol.ids import Address
 
 HANDSHAKE_RECORD = 22
@@ -37,10 +42,22 @@ REFUSAL = (
 class SealedPort:
     """What the connections of one server share."""
 
-    def __init__(self, context: ssl.SSLContext, group: Name) -> None:
+    def __init__(self, context: ssl.SSLContext, group: Name, *, admits_plain: bool) -> None:
         self.context, self._group = context, group
         self.connections: set[SealedConnection] = set()
+        self.plain_clients: set[Address | None] = set()
+        """The peers of the connections that were admitted without TLS."""
+        self._plain_until = inf if admits_plain else -inf
         self._has_warned = False
+
+    @property
+    def admits_plain(self) -> bool:
+        """Whether a client needs no key."""
+        return current_time() < self._plain_until
+
+    def revoke_plain(self) -> None:
+        """Treat `plain` like any removed key, whose callers may not have heard of the removal yet."""
+        self._plain_until = min(self._plain_until, current_time() + REMOVAL_GRACE)
 
     def end_revoked(self) -> None:
         """Drop the connections of removed keys, which would otherwise last until their next use."""
@@ -77,6 +94,7 @@ class SealedConnection(asyncio.Protocol, asyncio.Transport):
     """
 
     _socket: asyncio.Transport
+    _client: Address | None
     _handshake_timer: asyncio.TimerHandle
 
     def __init__(self, port: SealedPort, protocol: asyncio.Protocol) -> None:
@@ -84,13 +102,15 @@ class SealedConnection(asyncio.Protocol, asyncio.Transport):
         self._port, self._protocol = port, protocol
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._tls: ssl.SSLObject | None = None
-        self._is_admitted = self._is_refused = False
+        self._is_admitted = self._is_refused = self._is_plain = False
         self._early_output = b""
         """What the protocol has written before the handshake's end, such as the settings of HTTP/2."""
 
     @property
     def is_revoked(self) -> bool:
-        """Whether it has proved a key that has since been removed."""
+        """Whether it was admitted under a key, or under `plain`, that has since been removed."""
+        if self._is_plain:
+            return not self._port.admits_plain
         return self._tls is not None and has_revoked_key(self._tls)
 
     # As the socket's protocol.
@@ -98,6 +118,8 @@ class SealedConnection(asyncio.Protocol, asyncio.Transport):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Tell uvicorn at once, so that its stop also closes the connections that are in their handshake."""
         self._socket = cast(asyncio.Transport, transport)
+        peer = transport.get_extra_info("peername")
+        self._client = Address(*peer[:2]) if isinstance(peer, tuple) else None
         self._handshake_timer = asyncio.get_running_loop().call_later(HANDSHAKE_TIMEOUT, self.abort)
         self._port.connections.add(self)
         self._protocol.connection_made(self)
@@ -106,24 +128,49 @@ class SealedConnection(asyncio.Protocol, asyncio.Transport):
         """Pass it on."""
         self._handshake_timer.cancel()
         self._port.connections.discard(self)
+        if self._is_plain:
+            self._port.plain_clients.discard(self._client)
         self._tls = None  # uvicorn's protocol and this object are a cycle, which is collected late
         self._protocol.connection_lost(exc)
 
     def data_received(self, data: bytes) -> None:
-        """Pass on what the client has sent, once it has proved a key."""
+        """Pass on what the client has sent, once it is admitted."""
         if self._is_refused:
             return
-        if self._tls is None:
-            if data[0] != HANDSHAKE_RECORD:
-                self._port.report_plain_request(self._client)
-                self._refuse(REFUSAL)
-                return
+        if self._is_plain:
+            self._protocol.data_received(data)
+        elif self._tls is not None:
+            self._receive_records(self._tls, data)
+        elif data[0] == HANDSHAKE_RECORD:
             self._tls = self._port.context.wrap_bio(self._incoming, self._outgoing, server_side=True)
+            self._receive_records(self._tls, data)
+        elif self._port.admits_plain:
+            self._is_plain = True
+            self._port.plain_clients.add(self._client)
+            self._admit()
+            self._protocol.data_received(data)
+        else:
+            self._port.report_plain_request(self._client)
+            self._refuse(REFUSAL)
+
+    def eof_received(self) -> bool | None:
+        """Pass it on, and return whether the connection stays open for writing."""
+        return self._is_admitted and self._protocol.eof_received()
+
+    def pause_writing(self) -> None:
+        """Pass it on."""
+        self._protocol.pause_writing()
+
+    def resume_writing(self) -> None:
+        """Pass it on."""
+        self._protocol.resume_writing()
+
+    def _receive_records(self, tls: ssl.SSLObject, data: bytes) -> None:
         received: list[bytes] = []
         try:
             for piece in _split(data):
                 self._incoming.write(piece)
-                self._decrypt(self._tls, received)
+                self._decrypt(tls, received)
         except ssl.SSLError as error:
             if self._is_admitted:
                 self.abort()
@@ -138,23 +185,6 @@ class SealedConnection(asyncio.Protocol, asyncio.Transport):
         has_ended = bool(received) and not received[-1]
         if has_ended and not self.eof_received():
             self.close()
-
-    def eof_received(self) -> bool | None:
-        """Pass it on, and return whether the connection stays open for writing."""
-        return self._is_admitted and self._protocol.eof_received()
-
-    def pause_writing(self) -> None:
-        """Pass it on."""
-        self._protocol.pause_writing()
-
-    def resume_writing(self) -> None:
-        """Pass it on."""
-        self._protocol.resume_writing()
-
-    @property
-    def _client(self) -> Address | None:
-        peer = self._socket.get_extra_info("peername")
-        return Address(*peer[:2]) if isinstance(peer, tuple) else None
 
     def _decrypt(self, tls: ssl.SSLObject, received: list[bytes]) -> None:
         """Append the content of all complete records, and then `b""` if the client has closed its side."""
@@ -188,6 +218,9 @@ class SealedConnection(asyncio.Protocol, asyncio.Transport):
         """Encrypt and send."""
         if not self._is_admitted:
             self._early_output += data
+            return
+        if self._is_plain:
+            self._socket.write(data)
             return
         if self._tls is None or self.is_closing():
             return

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import signal
 import socket
+import ssl
 from collections.abc import AsyncIterator, Callable, Collection, Generator
 from contextlib import asynccontextmanager, contextmanager
 from functools import partial
@@ -37,7 +38,7 @@ from gossipgroups.calling.server.sealed_connection import SealedConnection, Seal
 from gossipgroups.calling.server.signals import listening
 from gossipgroups.calling.server.sse_starlette_internals import StreamGuard
 from gossipgroups.calling.server.stop import DRAIN_CHECK_INTERVAL, Stop, progress_logger, work_limit_of
-from gossipgroups.calling.server.tls import ServerTLS
+from gossipgroups.calling.server.tls import Encryption, encryption_of
 from gossipgroups.calling.server.uvicorn_internals import (
     App,
     add_middleware,
@@ -51,6 +52,7 @@ from gossipgroups.calling.server.uvicorn_internals import (
     stop_listening,
     wrap_protocols,
 )
+from gossipgroups.calling.tls.keychain import Keychain, is_simulated
 from gossipgroups.errors import GossipError, InvalidValue, shortened
 from gossipgroups.process.futures import Future
 from gossipgroups.runtime.handle import NodeHandle
@@ -72,8 +74,8 @@ class Server(uvicorn.Server):
 
     The server is *sealed*: it accepts only callers that hold the cluster's key, over mutual TLS 1.3. The
     application sees the scheme of the caller's URL: `http` for `http://group` through a transport, and
-    otherwise `https`. The port stays open to anyone only if you call `admit_anyone`, if `config` has a
-    certificate of its own, or if the coordinator accepts `plain` when the server starts.
+    otherwise `https`. `admit_anyone` opens the port. In a cluster that is enabling encryption, callers change
+    to TLS once the key is in use, and plain connections end two seconds after the removal of `plain`.
 
     SIGTERM and Ctrl-C stop all `Server`s of a process, and `server.should_exit = True` stops one. The server
     then gives its MCP sessions `Config.drain_timeout` to end, leaves the group, finishes its replies, and
@@ -99,6 +101,8 @@ class Server(uvicorn.Server):
     Raises:
         InvalidValue: An argument is invalid, or uvicorn lacks one of the undocumented parts that this class
             extends. `serve` may raise that too, before it listens. uvicorn 0.34 and 0.58 are tested.
+            `serve` also raises it if the coordinator has a key, and `config` has a certificate, which would
+            replace the check of that key. Call `admit_anyone`, or set `ssl_cert_reqs=ssl.CERT_REQUIRED`.
 
     Example:
         import asyncio
@@ -160,21 +164,24 @@ class Server(uvicorn.Server):
         """The state of the lifespan that runs this server, if one does."""
         self._stream_guard = StreamGuard(self)
         self._admits_anyone = False
+        self._follows_encryption = False
+        """Whether the port is open only until the node requires a key."""
         self._sealed_port: SealedPort | None = None
 
     def admit_anyone(self) -> None:
-        """Serve plain HTTP to every client, such as a load balancer, a probe or `curl`.
+        """Serve every client, such as a load balancer, a probe or `curl`.
 
-        The calls of members are then not encrypted either, so the application must authenticate its clients,
-        or the port must be on a trusted network. Raises `InvalidValue` if the server is already running.
+        Unless `config` has a certificate, the calls of members are then not encrypted either. The application
+        must authenticate its clients, or the port must be on a trusted network. The member publishes
+        `"gossipgroups.open": True`. Raises `InvalidValue` if the server is already running.
         """
         if self._sealed_port is not None or self._server_member.has_joined:
             raise InvalidValue(
                 f"cannot open the port of the running server of group {self._group!r}; "
                 "call admit_anyone() before serve() or in_lifespan()"
             )
-        self._admits_anyone = True
-        self._server_member.is_sealed = False
+        self._admits_anyone = self._server_member.is_open_on_purpose = True
+        self._server_member.set_sealed(False)
 
     def update(self, **capabilities: Any) -> Request[None]:
         """Change the given `capabilities`, such as `load`, and keep the others. Any thread may call this.
@@ -383,6 +390,11 @@ class Server(uvicorn.Server):
         :meta private:
         """
         self._stream_guard.refresh()
+        if self._follows_encryption and (handle := latest_handle_of(self._coordinator)).keys.ring is not None:
+            try:
+                self._follow_encryption(encryption_of(handle))
+            except GossipError as error:  # `serve` raises it after uvicorn's shutdown
+                self._join_error, self.should_exit = error, True
         if self._sealed_port is not None and counter % REVOCATION_CHECK_TICKS == 0:
             self._sealed_port.end_revoked()
         return await super().on_tick(counter)
@@ -401,15 +413,33 @@ class Server(uvicorn.Server):
         self._end_readiness()  # a program may call the steps of `serve` itself
 
     def _seal(self, protocols: list[str]) -> None:
-        if self._admits_anyone or self.config.ssl is not None:
-            self._server_member.is_sealed = False
+        own_tls = self.config.ssl
+        checks_clients_itself = own_tls is not None and own_tls.verify_mode == ssl.CERT_REQUIRED
+        self._server_member.is_open_on_purpose = self._admits_anyone or checks_clients_itself
+        if self._server_member.is_open_on_purpose:
+            self._follows_encryption = False
+            self._server_member.set_sealed(False)
             return
-        tls = ServerTLS(self._coordinator)
-        self._server_member.is_sealed = tls.is_sealed
-        if (context := tls.create_context(protocols)) is not None:
-            self._sealed_port = SealedPort(context, self._group)
-            wrap_protocols(self, partial(SealedConnection, self._sealed_port))
-            add_middleware(self, CallersScheme)
+        get_handle = partial(latest_handle_of, self._coordinator)
+        self._follow_encryption(encryption_of(get_handle()))
+        if own_tls is None and not is_simulated():
+            context = Keychain(get_handle).create_server_context(protocols)
+            port = self._sealed_port = SealedPort(context, self._group, admits_plain=self._follows_encryption)
+            wrap_protocols(self, partial(SealedConnection, port))
+            add_middleware(self, lambda app: CallersScheme(app, port.plain_clients))
+
+    def _follow_encryption(self, encryption: Encryption) -> None:
+        """Take the step that the node has taken. Once the key is required, the port never opens again."""
+        if self.config.ssl is not None and encryption is not Encryption.ABSENT:
+            raise InvalidValue(
+                f"cannot serve group {self._group!r} with the certificate in uvicorn.Config, because clients "
+                "without the cluster's key would get in; remove the certificate to use the cluster's own "
+                "TLS, require client certificates with ssl_cert_reqs, or call server.admit_anyone()"
+            )
+        self._follows_encryption = encryption is not Encryption.REQUIRED
+        if encryption is Encryption.REQUIRED and self._sealed_port is not None:
+            self._sealed_port.revoke_plain()
+        self._server_member.set_sealed(encryption >= Encryption.IN_USE)
 
     def _list_work(self) -> Collection[object]:
         return self._open_requests.list_work()

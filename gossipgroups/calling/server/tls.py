@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ssl
 from collections.abc import Sequence
+from enum import IntEnum, auto
 from typing import Any
 
 from gossipgroups.api.base import CoordinatorBase, latest_handle_of
@@ -12,15 +13,41 @@ from gossipgroups.calling.rules.choice import PORT, SEALED_PORT
 from gossipgroups.calling.tls.grpc_tls import create_server_credentials
 from gossipgroups.calling.tls.keychain import Keychain, is_simulated
 from gossipgroups.errors import InvalidValue, shortened
+from gossipgroups.protocol.keys import PLAIN
+from gossipgroups.runtime.handle import NodeHandle
 from gossipgroups.settings.key_source import find_keys, ring_of
+
+
+class Encryption(IntEnum):
+    """How far a node has come in the steps that enable encryption."""
+
+    ABSENT = auto()
+    ACCEPTED = auto()
+    """It has a key, but other nodes may still lack it."""
+    IN_USE = auto()
+    """Every node has the key by now, so callers can use TLS. The node still accepts `plain`."""
+    REQUIRED = auto()
+
+
+def encryption_of(handle: NodeHandle) -> Encryption:
+    """Return a node's step. Raises `InvalidValue` if it has not started, and its keys cannot be read."""
+    if (source := handle.settings.keys) is None:
+        return Encryption.REQUIRED  # by the user's own key; a simulated server acts as a real one would
+    # A start in the background may not have published its keys yet.
+    ring = handle.keys.ring or ring_of(find_keys(source))
+    if ring is None or ring.keys == (PLAIN,):
+        return Encryption.ABSENT
+    if ring.keys[0] is PLAIN:
+        return Encryption.ACCEPTED
+    return Encryption.IN_USE if ring.accepts_plain else Encryption.REQUIRED
 
 
 class ServerTLS:
     """Makes a server of your own accept only callers that hold the cluster's key, as `Server` does.
 
-    The certificates follow the coordinator's keys, so a rotation needs no restart. If the coordinator accepts
-    `plain` when this object is created, the server stays open, and the same program still works. The guide is
-    docs/calling.md#other-servers-and-mapped-ports.
+    The certificates follow the coordinator's keys, so a rotation needs no restart. If the coordinator uses
+    `plain` when this object is created, the server has no TLS, and the same program still works until
+    `advertised` ends at the removal of `plain`. The guide is docs/calling.md#other-servers-and-mapped-ports.
 
     Args:
         coordinator: The coordinator of this process.
@@ -35,7 +62,7 @@ class ServerTLS:
     def __init__(self, coordinator: CoordinatorBase) -> None:
         check_coordinator(coordinator)
         self._keychain = Keychain(lambda: latest_handle_of(coordinator))
-        self.is_sealed: bool = _requires_key(coordinator)
+        self.is_sealed: bool = encryption_of(latest_handle_of(coordinator)) >= Encryption.IN_USE
         self._has_tls = self.is_sealed and not is_simulated()
 
     def __repr__(self) -> str:
@@ -68,12 +95,3 @@ class ServerTLS:
         A sealed server publishes `"gossipgroups.port"` instead of `"port"`, so that callers use TLS.
         """
         return {SEALED_PORT if self.is_sealed else PORT: port, **others}
-
-
-def _requires_key(coordinator: CoordinatorBase) -> bool:
-    handle = latest_handle_of(coordinator)
-    if (source := handle.settings.keys) is None:
-        return True  # by the user's own key; a simulated server publishes what a real one would
-    # A start in the background may not have published its keys yet.
-    ring = handle.keys.ring or ring_of(find_keys(source))
-    return ring is not None and not ring.accepts_plain
