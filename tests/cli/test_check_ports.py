@@ -16,6 +16,7 @@ from gossipgroups.cli.check.ports import PublishedPort, diagnose_ports
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.registers import NodeRegister
 from gossipgroups.protocol.status import Status
+from gossipgroups.protocol.versions import OLDEST_PROTOCOL
 from tests.cli.checking import check
 from tests.support.local_socket import wait_for_local_socket
 from tests.support.waiting import LIMIT, address_of, free_port
@@ -77,6 +78,23 @@ def test_open_ports_are_named_if_their_nodes_require_a_key(keys):
         port.member for port in ports if any(f"{port.member!r} at {port.address}" in text for text in notes)
     ]
     assert named == ([port.member for port in ports[1:]] if keys == [KEY] else [])
+
+
+@pytest.mark.parametrize(("mark", "level"), [({}, "wrong"), ({"gossipgroups.open": True}, "note")])
+def test_open_port_is_wrong_unless_its_program_has_asked_for_it(coordinator, mark, level):
+    with socket.create_server(LOOPBACK) as listener:
+        publish(coordinator, "alpha", {"port": listener.getsockname()[1], **mark})
+        found = check()
+    assert [each for each in ("wrong", "note") if "keys" in found[each]] == [level]
+
+
+@pytest.mark.parametrize(
+    ("release", "outcome"), [({"protocols": OLDEST_PROTOCOL}, Tcp.ACCEPTED), ({}, Tcp.REFUSED)]
+)
+def test_open_port_is_not_wrong_without_evidence_of_an_accident(release, outcome):
+    node = NodeRegister(bytes(8), 0, Status.ALIVE, LOOPBACK, "host", key_ids=KEY.packed_id, **release)
+    port = PublishedPort("agents", "alpha", node, Address("10.0.0.1", 8000), is_failing=False)
+    assert Level.WRONG not in {finding.level for finding in diagnose_ports([port], {port.address: outcome})}
 
 
 def test_no_ports_leaves_the_members_servers_alone(coordinator):

@@ -74,7 +74,9 @@ import signal, socket, gossipgroups
 listener = socket.create_server(("", 20000))
 with gossipgroups.get_coordinator("gossip://10.5.0.1:7946", "host") as coordinator:
     joins = [
-        coordinator.join_group("agents", {"port": 20000 + number}, create=True, member_id=f"m{number}")
+        coordinator.join_group(
+            "agents", {"port": 20000 + number, "gossipgroups.open": True}, create=True, member_id=f"m{number}"
+        )
         for number in range(303)
     ]
     for join in joins:

@@ -10,7 +10,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from gossipgroups.calling.rules.choice import is_sealed, port_of
+from gossipgroups.calling.rules.choice import OPEN, is_open_on_purpose, is_sealed, port_of
 from gossipgroups.cli.check.contacts import Tcp
 from gossipgroups.cli.check.findings import Cause, Finding, error, good, note
 from gossipgroups.errors import name_list
@@ -20,6 +20,7 @@ from gossipgroups.protocol.keys import PLAIN, unpack_key_ids
 from gossipgroups.protocol.registers import NodeRegister
 from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.protocol.status import Status
+from gossipgroups.protocol.versions import OLDEST_PROTOCOL
 
 _FAULTS = {
     Tcp.SILENT: ("times out", "A firewall probably drops it: allow TCP to that port"),
@@ -42,12 +43,20 @@ class PublishedPort(NamedTuple):
     is_failing: bool
     """Whether a local process's latest call to it has failed."""
     is_sealed: bool = False
+    is_open_on_purpose: bool = False
 
     @property
     def is_open_despite_key(self) -> bool:
         """Whether its node requires a key, but its server does not."""
         key_ids = unpack_key_ids(self.node.key_ids)
         return bool(key_ids) and PLAIN.id not in key_ids and not self.is_sealed
+
+    @property
+    def is_open_by_accident(self) -> bool:
+        """Whether it is open despite a key, although its program has not asked for that."""
+        # until 0.12.0, whose `admit_anyone` publishes nothing
+        can_state_purpose = self.node.version != OLDEST_PROTOCOL
+        return self.is_open_despite_key and can_state_purpose and not self.is_open_on_purpose
 
 
 def find_published_ports(snapshot: Snapshot, states: Iterable[Mapping[str, Any]]) -> list[PublishedPort]:
@@ -64,7 +73,8 @@ def find_published_ports(snapshot: Snapshot, states: Iterable[Mapping[str, Any]]
             node, capabilities = snapshot.registers[record.node_id], capabilities_of(record)
             if (port := port_of(capabilities)) is not None and node.status is Status.ALIVE:
                 address, is_failing = Address(node.address.host, port), (group, member) in failing
-                ports.append(PublishedPort(group, member, node, address, is_failing, is_sealed(capabilities)))
+                access = is_sealed(capabilities), is_open_on_purpose(capabilities)
+                ports.append(PublishedPort(group, member, node, address, is_failing, *access))
     return sorted(ports, key=lambda port: (not port.is_failing, port.group, port.member))
 
 
@@ -93,27 +103,32 @@ def diagnose_ports(ports: Sequence[PublishedPort], outcomes: Mapping[Address, Tc
             f"the published ports of {name_list(untested)} were not tested, because their nodes did not "
             "answer this machine over UDP, or the time ran out: correct the other findings, and check again",
         )
-    yield from _diagnose_open_ports(ports)
+    yield from _diagnose_open_ports(ports, outcomes)
     if reached := sum(outcomes.get(port.address) is Tcp.ACCEPTED for port in ports):
         yield good(
             Cause.PORT, f"the published ports of {reached} of {len(ports)} member(s) accept connections"
         )
 
 
-def _diagnose_open_ports(ports: Sequence[PublishedPort]) -> Iterator[Finding]:
-    """These are no errors, because a server may be open on purpose, or have its own TLS."""
-    by_group: dict[str, list[PublishedPort]] = defaultdict(list)
+def _diagnose_open_ports(
+    ports: Sequence[PublishedPort], outcomes: Mapping[Address, Tcp]
+) -> Iterator[Finding]:
+    """A port that accepts no connection is no error, because the capability may mean something else."""
+    by_group: dict[tuple[str, bool], list[PublishedPort]] = defaultdict(list)
     for port in ports:
         if port.is_open_despite_key:
-            by_group[port.group].append(port)
-    for group, members in by_group.items():
-        yield note(
-            Cause.KEYS,
-            f"in group {group!r}, the cluster's key does not protect the port of {_listed(members)}, so "
-            "anyone who reaches it can call it. Restart a Server that started without the key or with "
-            "'plain', remove admit_anyone(), or give another server ServerTLS. Ignore this if the server "
-            "is meant to be open, or has its own TLS",
-        )
+            is_wrong = port.is_open_by_accident and outcomes.get(port.address) is Tcp.ACCEPTED
+            by_group[port.group, is_wrong].append(port)
+    for (group, is_wrong), members in by_group.items():
+        text = f"in group {group!r}, the cluster's key does not protect the port of {_listed(members)}"
+        if is_wrong:
+            yield error(
+                Cause.KEYS,
+                f"{text}, so anyone who reaches it can call it. Seal the server with Server or ServerTLS, or "
+                f"add the capability {OPEN!r}: True if it is meant to be open",
+            )
+        else:
+            yield note(Cause.KEYS, f"{text}. Ignore this if the server is meant to be open")
 
 
 def _listed(ports: Iterable[PublishedPort]) -> str:
