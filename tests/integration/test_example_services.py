@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import ast
+import asyncio
 import os
 import re
 import shlex
+import socket
 import sys
 from pathlib import Path
 
 import pytest
 
+from tests.calling.sealed import Cluster, in_asyncio
 from tests.support.process import CAPTURED, spawned
 from tests.support.waiting import LIMIT, wait_until
 
@@ -58,6 +61,25 @@ def test_tasks_of_killed_agent_are_reassigned() -> None:
     shares = {name: int(count) for name, count in re.findall(r"(agent-\d) (\d+)", done)}
     assert sum(shares.values()) == 30
     assert shares[match[1]] == min(shares.values())
+
+
+@pytest.mark.long
+@imports_a2a
+@in_asyncio
+async def test_message_goes_to_the_member_whatever_its_agent_card_says() -> None:
+    from examples.agents import agent, client
+
+    with socket.socket() as elsewhere:
+        elsewhere.bind(("127.0.0.1", 0))  # it refuses connections
+        url = f"http://127.0.0.1:{elsewhere.getsockname()[1]}/"
+        async with Cluster() as cluster:
+            cluster.app = agent.create_app("alice", url, ["undocumented"], agent.Reviewer())
+            cluster.app.release = asyncio.Event()
+            server = await cluster.serve(alice := await cluster.join("alice"))
+            await server.update(skills=["undocumented"])
+            caller = client.AgentClient(alice, attempts=1)
+            async with caller.clients:
+                assert await caller.ask("undocumented", "def secret(): pass") == ("alice", "secret")
 
 
 @imports_a2a

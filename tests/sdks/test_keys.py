@@ -3,6 +3,7 @@
 import asyncio
 import socket
 from contextlib import nullcontext
+from functools import partial
 from importlib import import_module
 from unittest.mock import Mock
 
@@ -190,6 +191,43 @@ async def test_websocket_outlasts_the_switch_but_not_the_removal(implementation,
             await alice.remove_key(OLD.id)
             with pytest.raises(websockets.ConnectionClosedError):
                 await connection.recv()
+
+
+@pytest.fixture
+def proxy(monkeypatch):
+    """Name a proxy that refuses every connection."""
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        for name in ("http_proxy", "https_proxy", "grpc_proxy"):
+            monkeypatch.setenv(name, f"http://127.0.0.1:{closed.getsockname()[1]}")
+        for name in ("no_proxy", "NO_PROXY", "no_grpc_proxy"):
+            monkeypatch.delenv(name, raising=False)
+        yield
+
+
+@in_asyncio
+async def test_grpc_channel_ignores_the_proxy_of_the_environment(proxy):
+    async with Cluster() as cluster:
+        port = await serve_grpc(cluster, alice := await cluster.join("alice"))
+        assert await is_admitted(grpc_channel("127.0.0.1", port, context_of(alice, alice)))
+
+
+@in_asyncio
+async def test_websocket_recipe_ignores_the_proxy_of_the_environment(proxy):
+    def connect(host, port, tls=None):
+        names = {"nullcontext": nullcontext, "partial": partial, "websockets": import_module("websockets")}
+        return eval(recipe, names | {"address": Address(host, port), "tls": tls})  # noqa: S307
+
+    recipe = (ROOT / "docs/calling.md").read_text("utf-8").split("| WebSocket | `")[1].split("`")[0]
+    async with Cluster() as cluster:
+        await cluster.serve(alice := await cluster.join("alice"))
+        async with (
+            Clients(alice, GROUP, connect, OSError) as clients,
+            clients.use() as member,
+            member.client() as connection,
+        ):
+            await connection.send("hello")
+            assert await connection.recv() == "wss hello"
 
 
 @in_asyncio

@@ -20,7 +20,7 @@ def grpc_channel(
 ) -> Any:
     """Return a `grpc.aio.Channel` to a member. Pass this function to `Clients` as its `connect`.
 
-    It needs the package grpcio. The guide is docs/calling.md#other-protocols.
+    It needs the package grpcio, and uses no proxy. The guide is docs/calling.md#other-protocols.
 
     Args:
         host: The member's address.
@@ -34,6 +34,7 @@ def grpc_channel(
     grpc, target = import_module("grpc"), str(Address(host, port))
     # Otherwise a new channel can inherit the backoff and the last error of the one that it replaces.
     options = [*options, ("grpc.use_local_subchannel_pool", 1)]
+    options.append(("grpc.enable_http_proxy", 0))  # `https_proxy` is meant for the internet
     if tls is None:
         return grpc.aio.insecure_channel(target, options)
     if (credentials := credentials_in(tls)) is None:
