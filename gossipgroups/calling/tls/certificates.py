@@ -13,9 +13,8 @@ import os
 import ssl
 import tempfile
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from datetime import UTC, datetime
-from typing import IO
 
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec
@@ -65,8 +64,8 @@ class Certificate:
         password = os.urandom(32).hex().encode("ascii")  # the file may reach a disk
         encryption = BestAvailableEncryption(password)
         private_key = self._private_key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, encryption)
-        with _as_file(self.pem + private_key) as path:
-            context.load_cert_chain(path, password=password)
+        with _as_file(self.pem) as certificate_path, _as_file(private_key) as key_path:
+            context.load_cert_chain(certificate_path, key_path, password=password)
 
 
 @hides_variables
@@ -131,15 +130,17 @@ def _key_usage(*, is_authority: bool) -> x509.KeyUsage:
 
 @contextmanager
 def _as_file(content: bytes) -> Iterator[str]:
-    """`ssl` loads a private key only from a path, and many containers have no writable directory."""
-    file: IO[bytes]
-    with ExitStack() as stack:
-        if hasattr(os, "memfd_create") and os.path.isdir("/proc/self/fd"):
-            file = stack.enter_context(open(os.memfd_create("gossipgroups"), "wb"))
-            path = f"/proc/self/fd/{file.fileno()}"
-        else:
-            file = stack.enter_context(tempfile.NamedTemporaryFile("wb"))
-            path = file.name
+    """Yield a path that can be read once. `ssl` loads only paths, and a container may be read-only."""
+    read_end, write_end = os.pipe()
+    try:
+        with open(write_end, "wb") as pipe:
+            pipe.write(content)  # a few hundred bytes fit into any pipe
+        if os.path.exists(path := f"/dev/fd/{read_end}"):
+            yield path
+            return
+    finally:
+        os.close(read_end)
+    with tempfile.NamedTemporaryFile("wb", delete_on_close=False) as file:  # as on Windows
         file.write(content)
-        file.flush()
-        yield path
+        file.close()
+        yield file.name
