@@ -88,7 +88,7 @@ class Server(uvicorn.Server):
     Args:
         config: uvicorn's settings. Because callers keep idle connections open, the server raises
             `timeout_keep_alive` to 75 s, and `limit_concurrency` counts only open requests and WebSockets.
-            Further requests get the status 503.
+            Further requests get the status 429.
         coordinator: A coordinator from `get_coordinator`.
         group: The group to join, which is created if necessary.
         member_id: The id of a hosted member, by default the coordinator's own.
