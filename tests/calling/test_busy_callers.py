@@ -338,18 +338,18 @@ async def test_busy_clients_give_up_only_on_a_connection_that_hangs(world, backe
     await world.call(program, backend)
 
 
-@pytest.mark.parametrize(("lateness", "served_by"), [(0.2, OWNER), (0.005, OTHER)])
-def test_handshake_that_times_out_while_a_thread_waits_for_the_gil_moves_no_key(
-    lateness, served_by, monkeypatch
+@pytest.mark.parametrize(("lateness", "is_excused"), [(0.2, True), (0.005, False)])
+def test_handshake_that_times_out_while_a_thread_waits_for_the_gil_is_repeated(
+    lateness, is_excused, monkeypatch
 ):
     def shake_hands(request):
-        name, limit = request.extensions["member_id"], request.extensions["timeout"]["connect"]
-        request.extensions["trace"]("connection.start_tls.started", {})
-        if name == OWNER and limit < 3:
-            clock.now += limit  # the timeout itself is punctual
+        step = {"timeout": request.extensions["timeout"]["connect"]}
+        request.extensions["trace"]("connection.start_tls.started", step)
+        if clock.now == 0:
+            clock.now += step["timeout"]  # the timeout itself is punctual
             request.extensions["trace"]("connection.start_tls.failed", {})
             raise httpx2.ConnectTimeout("")
-        return httpx2.Response(200, text=name)
+        return httpx2.Response(200, text=request.extensions["member_id"])
 
     def sleep_and_wait_for_gil(seconds):
         clock.now += seconds + lateness
@@ -362,7 +362,11 @@ def test_handshake_that_times_out_while_a_thread_waits_for_the_gil_moves_no_key(
             coordinator.join_group(GROUP, {"port": port}, member_id=name, create=True).get()
         transport = GroupTransport(coordinator, GROUP, transport=httpx2.MockTransport(shake_hands), **KEYED)
         with httpx2.Client(transport=transport) as client:
-            assert client.post(f"http://{GROUP}/").text == served_by
+            if is_excused:
+                assert client.post(f"http://{GROUP}/").text == OWNER
+            else:
+                with pytest.raises(httpx2.ConnectTimeout, match=f"member {OWNER!r}"):
+                    client.post(f"http://{GROUP}/")
 
 
 @pytest.mark.long

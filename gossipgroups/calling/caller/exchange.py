@@ -10,7 +10,7 @@ from typing import Any, TypeGuard
 
 from gossipgroups.calling.caller.causes import arose_in, shows_failed_connect
 from gossipgroups.calling.caller.destination import Destination, Route
-from gossipgroups.calling.caller.httpx_internals import url_at
+from gossipgroups.calling.caller.httpx_internals import set_step_timeout, url_at
 from gossipgroups.calling.caller.lag import (
     TURNS_OF_CONNECT,
     TURNS_OF_READ,
@@ -108,7 +108,7 @@ class Exchange:
         if self._lag is not None:
             self._lag.begin_wait(self.call)
         self._connect_timeout = max(self._connect_timeout, member.connect_timeout)
-        self._is_connecting = self._has_sent = False
+        self._is_connecting = self._has_sent = self._awaits_handshake = False
         self._sealed = None
         self._step_started, self._closes = now, self._route.closes
         return None
@@ -164,7 +164,12 @@ class Exchange:
                 self._extensions.pop("trace", None)  # eight more events would follow
 
     def steer_connection(self, event: str, info: dict[str, Any]) -> bool:
-        """Apply the seal, if any, to a `trace` event. Return false if its new stream must not be used."""
+        """Adjust the step of a `trace` event. Return false if its new stream must not be used."""
+        if event == "connection.start_tls.started" and self._belongs_to_member:
+            # The member's kernel has answered, but a handshake needs several turns of the member's loop. That
+            # is a wait for the member, like the wait for its reply, and no reason to try another.
+            self._awaits_handshake = True
+            set_step_timeout(info, self._connect_limit + self._allowance)
         return self._sealed is None or self._sealed.steer(event, info)
 
     def refusal_of(self, response: Any) -> Exception | None:
@@ -207,8 +212,10 @@ class Exchange:
             return False
         # A shortage must not move a key. A request that any member may serve is repeated, because the caller
         # may have an idle connection to another one.
-        belongs_to_member = self._is_pinned or self._destination.need.key is not None
-        if belongs_to_member and shortage is not None:
+        if self._belongs_to_member and shortage is not None:
+            return False
+        is_timeout = isinstance(error, self.http.ConnectTimeout)
+        if is_timeout and self._awaits_handshake and not self.call.lost.done():
             return False
         self._last_error = error
         self._destination.tried.append(self.call.member)
@@ -216,7 +223,6 @@ class Exchange:
         if not self._is_unsent(error):
             self._deadline = self._clock() + self._patience  # the reply may have been awaited for long
             return has_attempts and self._is_safe_to_repeat(error)
-        is_timeout = isinstance(error, self.http.ConnectTimeout)
         if is_timeout and shortage is None:
             self._connect_timeout = min(2 * self._connect_timeout, self._patience)
             # Otherwise every probe of a distant member would time out too, and it would be avoided for ever.
@@ -292,8 +298,15 @@ class Exchange:
             self._lag.end_wait(self.call)
 
     @property
+    def _belongs_to_member(self) -> bool:
+        """Whether it matters which member gets the request."""
+        return self._is_pinned or self._destination.need.key is not None
+
+    @property
     def _connect_limit(self) -> float:
-        """The seconds that the member gets for each step of a connection."""
+        """The seconds that the member gets for the current step of a connection."""
+        if self._awaits_handshake:
+            return self._patience
         return min(self._connect_timeout, self._patience)
 
     @property

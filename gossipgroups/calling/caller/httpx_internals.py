@@ -36,6 +36,11 @@ def replace_tls(started: dict[str, Any], context: ssl.SSLContext, name: str) -> 
     started.update(ssl_context=context, server_hostname=name)
 
 
+def set_step_timeout(started: dict[str, Any], seconds: float) -> None:
+    """Change the time limit of the step that an event such as `start_tls.started` announces."""
+    started["timeout"] = seconds
+
+
 def url_at(http: Any, url: Any, scheme: str, address: Address) -> Any:
     """Return a URL of the package `http` with another origin, and without credentials or fragment."""
     build = _combine if _can_combine(http) else _parse
