@@ -3,6 +3,7 @@
 import asyncio
 import threading
 from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import suppress
 from errno import ECONNREFUSED, ECONNRESET
 
 import httpcore2
@@ -63,36 +64,41 @@ async def test_disconnect_that_looks_like_a_failed_connect_repeats_only_a_get(
 
 
 @simulated
-async def test_closing_a_client_neither_repeats_its_gets_nor_blames_their_members(world):
-    async def program(coordinator):
-        client = client_of(httpx2, coordinator)
-        calls = asyncio.gather(*(client.get("/reply/2") for _ in range(2)), return_exceptions=True)
-        await asyncio.sleep(1)
-        await client.aclose()
-        await calls
-        return outages_of(coordinator)
-
-    world.serve("a")
-    world.serve("b")
-    assert await world.call(program) == 0
-    assert len(world.received) == 2
-
-
-@simulated
-async def test_close_spares_the_unsent_requests_of_other_clients_and_explains_the_rest(world):
+async def test_close_of_one_client_spares_the_requests_of_others(world):
     async def program(coordinator):
         shared = AsyncGroupTransport(coordinator, GROUP, to=lambda request: request.url.query)
         client = httpx2.AsyncClient(transport=shared, base_url=f"http://{GROUP}")
-        calls = asyncio.gather(client.get("/reply/2?a"), client.post("/?b"), return_exceptions=True)
+        calls = asyncio.gather(client.post("/reply/2?a"), client.get("/stream/3?a"), client.post("/?b"))
         await asyncio.sleep(0.5)
         await httpx2.AsyncClient(transport=shared).aclose()
-        return await calls
+        async with httpx2.AsyncClient(transport=shared):
+            pass
+        replies = await calls
+        await asyncio.sleep(1)
+        assert not any(server.server_state.connections for server in world.servers.values())
+        return [reply.text for reply in replies]
 
     world.serve("a")
     world.later(1, world.serve, "b")
-    sent, waiting = await world.call(program)
-    assert "its transport was closed" in str(sent)
-    assert waiting.text == "b"
+    assert await world.call(program) == ["a", "x\n" * 3, "b"]
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_close_in_a_thread_takes_effect_when_the_last_call_ends(fails):
+    class Inner(CountedCloses):
+        def handle_request(self, request):
+            shared.close()
+            assert self.count == 0
+            if fails:
+                raise httpx2.ReadError("reset")
+            return httpx2.Response(200, content=iter([b"streamed"]))
+
+    with get_coordinator("gossip:///calls?bind=127.0.0.1:0", "a", seeds=()) as coordinator:
+        coordinator.join_group(GROUP, {"port": 1}, create=True).get()
+        shared = GroupTransport(coordinator, GROUP, transport=(inner := Inner()))
+        with suppress(httpx2.ReadError), httpx2.Client(transport=shared).stream("POST", f"http://{GROUP}/"):
+            assert inner.count == 0
+        assert inner.count == 1
 
 
 @pytest.mark.parametrize("method", ["GET", "POST"])

@@ -44,20 +44,20 @@ class Body:
     interface: str
     """The name of the class in httpx and httpx2 from which a stream of this kind must inherit."""
 
-    def __init__(self, exchange: Exchange, response: Any) -> None:
-        self._exchange = exchange
+    def __init__(self, exchange: Exchange, response: Any, after_close: Callable[[], Any]) -> None:
+        self._exchange, self._after_close = exchange, after_close
         self._stream = response.stream
         self._headers, self._extensions = response.headers, response.extensions
 
     @classmethod
-    def attach(cls, exchange: Exchange, response: Any) -> None:
-        """Make the call last until the response is closed."""
+    def attach(cls, exchange: Exchange, response: Any, after_close: Callable[[], Any]) -> None:
+        """Make the call last until the response is closed. An async body awaits `after_close`."""
         exchange.accept(response)
         if response.is_closed:  # an inner transport has read it, as a mock or a cache does
             exchange.finish()
         else:
             body: Any = cls
-            response.stream = _class_for(exchange.http, body)(exchange, response)
+            response.stream = _class_for(exchange.http, body)(exchange, response, after_close)
 
     def __del__(self) -> None:
         self._exchange.release()  # or a response that nobody closes would count as load for ever
@@ -93,6 +93,7 @@ class SyncBody(Body):
         """End the call."""
         self._exchange.finish()
         self._stream.close()
+        self._after_close()
 
     def _has_framing(self) -> bool:
         is_http2 = self._extensions.get("http_version") == b"HTTP/2"
@@ -104,8 +105,8 @@ class AsyncBody(Body):
 
     interface = "AsyncByteStream"
 
-    def __init__(self, exchange: Exchange, response: Any) -> None:
-        super().__init__(exchange, response)
+    def __init__(self, exchange: Exchange, response: Any, after_close: Callable[[], Any]) -> None:
+        super().__init__(exchange, response, after_close)
         if response.status_code == SWITCHING_PROTOCOLS and "network_stream" in self._extensions:
             self._extensions["network_stream"] = UpgradedStream(exchange, self._extensions["network_stream"])
 
@@ -127,6 +128,7 @@ class AsyncBody(Body):
         """End the call."""
         self._exchange.finish()
         await self._stream.aclose()
+        await self._after_close()
 
 
 class UpgradedStream:

@@ -28,8 +28,6 @@ class Route:
     to: Callable[[Any], object] | None = None
     session_posts: dict[Call, str] = field(default_factory=dict)
     """The sent, open POSTs that belong to an MCP session, with its id."""
-    closes: int = 0
-    """How often the transport was closed. Like httpx's own, it can be used again afterwards."""
     protocols: tuple[str, ...] = ()
     """What the connections to sealed members offer by ALPN."""
     reports_progress: bool = False

@@ -110,7 +110,7 @@ class Exchange:
         self._connect_timeout = max(self._connect_timeout, member.connect_timeout)
         self._is_connecting = self._has_sent = self._awaits_handshake = False
         self._sealed = None
-        self._step_started, self._closes = now, self._route.closes
+        self._step_started = now
         return None
 
     def outgoing_request(self, trace: Callable[[str, Any], object]) -> Any:
@@ -208,7 +208,7 @@ class Exchange:
         if self._excuse_attempt(error) or self._should_try_another_key(error):
             return True
         shortage = self.fail(error)
-        if not self._is_transport_error(error) or self._was_cut_by_close(error):
+        if not self._is_transport_error(error):
             return False
         # A shortage must not move a key. A request that any member may serve is repeated, because the caller
         # may have an idle connection to another one.
@@ -270,9 +270,7 @@ class Exchange:
             return shortage
         reason = self._router.explain_loss(call) or describe_error(error)
         is_local = isinstance(error, http.PoolTimeout | http.LocalProtocolError | http.UnsupportedProtocol)
-        if self._was_cut_by_close(error):
-            reason, is_local = "its transport was closed, as happens when any of its clients closes", True
-        elif shortage is LATE_CALLER:  # the member may have had a fault as well
+        if shortage is LATE_CALLER:  # the member may have had a fault as well
             reason, is_local = f"{reason}, while {shortage.reason}", True
         elif shortage is not None:
             reason, is_local = shortage.reason, True
@@ -287,8 +285,7 @@ class Exchange:
     def finish(self) -> None:
         """End the call, because its response is closed."""
         self.release()
-        if self.call.has_answered or not self._is_closed:
-            self._outcomes.record_success(self.call, self._clock())
+        self._outcomes.record_success(self.call, self._clock())
 
     def release(self) -> None:
         """Stop counting the call as open. This takes no lock, so a finaliser may call it."""
@@ -314,11 +311,6 @@ class Exchange:
         """Whether the inner transport has not yet given the request a connection, not even a new one."""
         has_begun = self._is_connecting or self._has_sent or self.call.status is not None
         return self._route.reports_progress and not has_begun
-
-    @property
-    def _is_closed(self) -> bool:
-        """Whether the transport has been closed during this attempt."""
-        return self._route.closes != self._closes
 
     def _wait_for_member(self, changed: Future[None], now: float) -> Future[Any]:
         """Return what a request without a member waits for, or raise if it should not wait."""
@@ -389,14 +381,10 @@ class Exchange:
         shortage = find_shortage(error, self._callers_exception)
         return LATE_CALLER if shortage is None and self._delay_behind(error) > 0 else shortage
 
-    def _was_cut_by_close(self, error: BaseException) -> bool:
-        # An unsent request goes on, because it may belong to another client of the same transport.
-        return self._is_closed and not self._is_unsent(error)
-
     def _excuse_attempt(self, error: BaseException) -> bool:
         """Prepare to replace an attempt that the caller's own delay has spoilt. Return false if it stands."""
         may_repeat = self._is_unsent(error) or self._is_safe_to_repeat(error)
-        if not may_repeat or self._excused_attempts >= MAX_EXCUSED or self._was_cut_by_close(error):
+        if not may_repeat or self._excused_attempts >= MAX_EXCUSED:
             return False
         if (delay := self._delay_behind(error)) == 0:
             return False

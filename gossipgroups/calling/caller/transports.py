@@ -72,11 +72,11 @@ class _Transport(_AnyTransport):
         """The sockets on which threads may wait, with their peers."""
         self._open_blocks = 0
         """The `with` blocks that use this transport. Several clients may share it."""
-        self._doubtful_blocks = 0
-        """Those that were open at the last close. A client that is closed by hand may never end its block."""
         self._blocks_lock = RLock()
-        self._ending_blocks: set[Future[None]] = set()
-        """A future for each block whose end may be closing the pools. A new call waits for them."""
+        self._is_close_pending = False
+        """A close waits for the open calls, because a transport cannot tell to which client they belong."""
+        self._closings: set[Future[None]] = set()
+        """A future for each task or thread that may be closing the pools. A new call waits for them."""
 
     if not TYPE_CHECKING:
 
@@ -93,28 +93,32 @@ class _Transport(_AnyTransport):
         with self._blocks_lock:
             self._open_blocks += 1
 
-    @contextmanager
-    def _leaving_block(self) -> Iterator[bool]:
-        """Yield whether to close: that was the last block, or may have been and no call is open."""
+    def _leave_block(self) -> None:
         with self._blocks_lock:
             self._open_blocks = max(0, self._open_blocks - 1)
-            is_last = self._open_blocks == 0
-            may_be_last = self._open_blocks <= self._doubtful_blocks
-            self._doubtful_blocks = min(self._doubtful_blocks, self._open_blocks)
+            if self._open_blocks == 0:
+                self._is_close_pending = True
+
+    def _request_close(self) -> None:
+        with self._blocks_lock:
+            self._open_blocks = 0  # a client that is closed by hand may never end its block
+            self._is_close_pending = True
+
+    @contextmanager
+    def _closing(self) -> Iterator[list[Any]]:
+        """Yield the pools for a pending close, or none while a call is open."""
         # This comes before the check, and a call opens before it waits, so one always sees the other.
         ended: Future[None] = Future()
-        self._ending_blocks.add(ended)
+        self._closings.add(ended)
         try:
-            yield is_last or (may_be_last and not self._route.router.has_open_calls)
+            if self._route.router.has_open_calls:
+                yield []
+            else:
+                self._is_close_pending = False
+                yield self._pools.all()
         finally:
-            self._ending_blocks.discard(ended)
+            self._closings.discard(ended)
             ended.set_result(None)
-
-    def _note_close(self) -> None:
-        """A transport cannot tell which client closes it, so that may be the client of any open block."""
-        self._route.closes += 1
-        with self._blocks_lock:
-            self._doubtful_blocks = self._open_blocks
 
 
 class GroupTransport(_Transport):
@@ -144,6 +148,12 @@ class GroupTransport(_Transport):
 
         :meta private:
         """
+        try:
+            return self._send(request)
+        finally:
+            self._close_if_due()
+
+    def _send(self, request: Any) -> Any:
         http = package_of(request.__class__)
         exchange = Exchange(self._route, http, request, lag=None)
         trace = partial(self._trace, exchange, request.extensions.get("trace"))
@@ -153,7 +163,7 @@ class GroupTransport(_Transport):
                     news.result(exchange.remaining)
                 continue
             try:
-                for ended in self._ending_blocks.copy():
+                for ended in self._closings.copy():
                     with suppress(TimeoutError):
                         ended.result(exchange.remaining)
                 pool = self._pools.get(http, exchange.call.member)
@@ -166,23 +176,27 @@ class GroupTransport(_Transport):
                 if not exchange.fail_attempt(error):
                     raise
             else:
-                SyncBody.attach(exchange, response)
+                SyncBody.attach(exchange, response, self._close_if_due)
                 return response
 
     def close(self) -> None:
-        """Close the connections, which fails the open requests of all clients. It can be used again."""
-        self._note_close()
-        for pool in self._pools.all():
-            pool.close()
+        """Close the connections, as soon as no call is open. The transport can be used again."""
+        self._request_close()
+        self._close_if_due()
 
     def __enter__(self) -> Self:
         self._enter_block()
         return self
 
     def __exit__(self, *error: object) -> None:
-        with self._leaving_block() as should_close:
-            if should_close:
-                self.close()
+        self._leave_block()
+        self._close_if_due()
+
+    def _close_if_due(self) -> None:
+        if self._is_close_pending:
+            with self._closing() as pools:
+                for pool in pools:
+                    pool.close()
 
     def _trace(self, exchange: Exchange, callers_trace: Any, event: str, info: dict[str, Any]) -> None:
         """Learn of new sockets, which httpx otherwise shows only with the response."""
@@ -289,13 +303,10 @@ class AsyncGroupTransport(_Transport):
         connection that merely times out does not move the request, because the session may be intact.
 
     Sharing:
-        httpx clients can share a transport if each has its own `with` block, because the transport closes
-        only when the last block ends. A block that ends earlier does not close its streamed responses, so
-        close them yourself. Async clients that share a transport at the same time must be in one event loop.
-
-        Closing any client by hand closes the transport at once, which fails the open requests of all. The
-        `with` block of an SDK, such as openai's, does that too, so keep one SDK client. If a lasting
-        block was open at such a close, each later block also closes the idle connections when it ends.
+        httpx clients can share a transport. Its connections close when the last `with` block ends, or a
+        client is closed by hand, but only once no call is open. So a close ends neither a request nor a
+        streamed response; close those yourself. Async clients that share a transport at the same time must be
+        in one event loop.
 
     Example:
         import asyncio
@@ -340,6 +351,12 @@ class AsyncGroupTransport(_Transport):
 
         :meta private:
         """
+        try:
+            return await self._send(request)
+        finally:
+            await self._close_if_due()
+
+    async def _send(self, request: Any) -> Any:
         http = package_of(request.__class__)
         lag = self._route.lag = lag_of_running_loop(self._route.lag)
         exchange = Exchange(self._route, http, request, lag)
@@ -350,7 +367,7 @@ class AsyncGroupTransport(_Transport):
                     await wait_until_done(news, exchange.remaining)
                 continue
             try:
-                for ended in self._ending_blocks.copy():
+                for ended in self._closings.copy():
                     await wait_until_done(ended, exchange.remaining)
                 pool = self._pools.get(http, exchange.call.member)
                 outgoing = exchange.outgoing_request(trace)
@@ -362,23 +379,27 @@ class AsyncGroupTransport(_Transport):
                 if not exchange.fail_attempt(error):
                     raise
             else:
-                AsyncBody.attach(exchange, response)
+                AsyncBody.attach(exchange, response, self._close_if_due)
                 return response
 
     async def aclose(self) -> None:
-        """Close the connections, which fails the open requests of all clients. It can be used again."""
-        self._note_close()
-        for pool in self._pools.all():
-            await pool.aclose()
+        """Close the connections, as soon as no call is open. The transport can be used again."""
+        self._request_close()
+        await self._close_if_due()
 
     async def __aenter__(self) -> Self:
         self._enter_block()
         return self
 
     async def __aexit__(self, *error: object) -> None:
-        with self._leaving_block() as should_close:
-            if should_close:
-                await self.aclose()
+        self._leave_block()
+        await self._close_if_due()
+
+    async def _close_if_due(self) -> None:
+        if self._is_close_pending:
+            with self._closing() as pools:
+                for pool in pools:
+                    await pool.aclose()
 
     async def _trace(self, exchange: Exchange, callers_trace: Any, event: str, info: dict[str, Any]) -> None:
         exchange.check_seal(event, info)
