@@ -111,7 +111,7 @@ async def test_server_ends_the_connections_of_a_key_that_only_it_has_removed():
             await alice.remove_key(OLD.id, force=True)
             with suppress(ConnectionResetError):
                 assert await reader.read() == b""
-        with pytest.raises(OSError, match="UNRECOGNIZED_NAME"):
+        with pytest.raises(OSError, match="CERTIFICATE_VERIFY_FAILED"):
             await asyncio.open_connection("127.0.0.1", port, ssl=thief)
 
 

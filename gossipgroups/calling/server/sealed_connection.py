@@ -21,10 +21,9 @@ from gossipgroups.api.arguments import Name
 from gossipgroups.calling.log import logger
 from gossipgroups.calling.loops import current_time
 from gossipgroups.calling.tls.keychain import REMOVAL_GRACE, has_revoked_key
+from gossipgroups.calling.tls.ssl_internals import HANDSHAKE_RECORD
 from gossipgroups.protocol.ids import Address
 
-HANDSHAKE_RECORD = 22
-"""The first byte that a TLS client sends."""
 HANDSHAKE_TIMEOUT = 60.0
 """Seconds, as in asyncio."""
 RECORD_SIZE = 16 * 1024

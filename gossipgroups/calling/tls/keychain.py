@@ -8,13 +8,14 @@ before the old key is removed. From then on, its remaining connections can neith
 
 from __future__ import annotations
 
+import os
 import ssl
 from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import cache, partial
 from typing import TYPE_CHECKING, Any, cast
 
 from gossipgroups.calling.rules.choice import Member
-from gossipgroups.calling.tls.ssl_internals import create_strict_context
+from gossipgroups.calling.tls.ssl_internals import create_strict_context, on_client_hello
 from gossipgroups.errors import CoordinatorClosed
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.keys import Key
@@ -129,22 +130,21 @@ class Keychain:
         for key in self.keys:  # so that an error shows at the start, and not in a handshake
             self.credentials_for(key).shared_context(ssl.PROTOCOL_TLS_SERVER, tuple(protocols))
         context = _create_empty_context(ssl.PROTOCOL_TLS_SERVER)
-        context.sni_callback = partial(self._choose_context, tuple(protocols))
+        on_client_hello(context, partial(self._choose_context, tuple(protocols)))
         return context
 
-    def _choose_context(
-        self, protocols: tuple[str, ...], connection: Any, name: str | None, _: object
-    ) -> int | None:
+    def _choose_context(self, protocols: tuple[str, ...], connection: Any, client_hello: bytes) -> None:
+        """The message needs no parsing, because the name only selects the key that the client must prove."""
         node_id = self._get_handle().node_id
         for key in self.keys:
-            if node_id is not None and name == name_in_tls(node_id, key):
+            if node_id is not None and name_in_tls(node_id, key).encode("ascii") in client_hello:
                 # OpenSSL takes the certificate, the authority and ALPN from the new context. The versions,
                 # `verify_mode` and `num_tickets` remain those of the first, which must be as strict.
                 connection.context = self.credentials_for(key).shared_context(
                     ssl.PROTOCOL_TLS_SERVER, protocols
                 )
-                return None
-        return ssl.ALERT_DESCRIPTION_UNRECOGNIZED_NAME
+                return
+        connection.context = _refusing_context()
 
 
 def credentials_in(context: ssl.SSLContext) -> Credentials | None:
@@ -171,6 +171,16 @@ def _create_empty_context(role: int) -> ssl.SSLContext:
     context.sslobject_class = _revocable(context.sslobject_class)
     context.sslsocket_class = _revocable(context.sslsocket_class)
     return cast(ssl.SSLContext, context)
+
+
+@cache
+def _refusing_context() -> ssl.SSLContext:
+    """Return a server's context under a key that nobody has. Without any, OpenSSL would blame the version."""
+    from gossipgroups.calling.tls.certificates import Certificate  # noqa: PLC0415 - see that module
+
+    context = _create_empty_context(ssl.PROTOCOL_TLS_SERVER)
+    Certificate(Key.generate(os.urandom), "nobody", DOMAIN).load_into(context)
+    return context
 
 
 @cache

@@ -1,4 +1,4 @@
-"""Creates a TLS context that trusts only what we load. This is the only use of a private name of `ssl`.
+"""Creates a TLS context that trusts only what we load. This module has all uses of private names of `ssl`.
 
 `truststore.inject_into_ssl()` replaces `ssl.SSLContext` with a subclass that also trusts the system's
 authorities. The original class must be used instead, but its setters then call themselves for ever, as they
@@ -9,7 +9,12 @@ from __future__ import annotations
 
 import ssl
 from _ssl import _SSLContext
+from collections.abc import Callable
 from typing import Any
+
+HANDSHAKE_RECORD = 22
+"""The first byte that a TLS client sends."""
+CLIENT_HELLO = 1
 
 
 def create_strict_context(role: int) -> Any:
@@ -19,3 +24,19 @@ def create_strict_context(role: int) -> Any:
     built_in["minimum_version"].__set__(context, ssl.TLSVersion.TLSv1_3)
     built_in["verify_mode"].__set__(context, ssl.CERT_REQUIRED)
     return context
+
+
+def on_client_hello(context: ssl.SSLContext, callback: Callable[[Any, bytes], None]) -> None:
+    """Pass each connection and its complete ClientHello to `callback`, before OpenSSL processes the message.
+
+    The callback may replace the connection's context. The public `sni_callback` does not suit an open port,
+    because CPython prints a traceback before it calls that, if the client asks for a name that is not ASCII.
+    """
+
+    def on_message(
+        connection: Any, direction: str, version: int, record_type: int, message_type: int, data: bytes
+    ) -> None:
+        if (direction, record_type, message_type) == ("read", HANDSHAKE_RECORD, CLIENT_HELLO):
+            callback(connection, data)
+
+    vars(_SSLContext)["_msg_callback"].__set__(context, on_message)
