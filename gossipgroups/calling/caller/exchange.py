@@ -21,6 +21,7 @@ from gossipgroups.calling.caller.lag import (
 from gossipgroups.calling.caller.outcomes import Call
 from gossipgroups.calling.caller.sealed_attempt import UNFIT_TRANSPORT, UNPROVED, SealedAttempt
 from gossipgroups.calling.caller.shortages import LATE_CALLER, Shortage, find_shortage
+from gossipgroups.calling.retransmission import limit_backoff
 from gossipgroups.calling.rules.health import Failure, describe_error, failure_of_status
 from gossipgroups.calling.rules.sessions import SESSION_HEADER, find_session, prefix_of, remove_prefix
 from gossipgroups.calling.schemes import declare_scheme
@@ -165,7 +166,10 @@ class Exchange:
 
     def steer_connection(self, event: str, info: dict[str, Any]) -> bool:
         """Adjust the step of a `trace` event. Return false if its new stream must not be used."""
-        if event == "connection.start_tls.started" and self._belongs_to_member:
+        if event == "connection.connect_tcp.complete":
+            sock = info["return_value"].get_extra_info("socket")
+            limit_backoff(sock, self._roster.handle.settings.config.return_timeout)
+        elif event == "connection.start_tls.started" and self._belongs_to_member:
             # The member's kernel has answered, but a handshake needs several turns of the member's loop. That
             # is a wait for the member, like the wait for its reply, and no reason to try another.
             self._awaits_handshake = True

@@ -20,6 +20,7 @@ from typing import Any, cast
 from gossipgroups.api.arguments import Name
 from gossipgroups.calling.log import logger
 from gossipgroups.calling.loops import current_time
+from gossipgroups.calling.retransmission import limit_backoff, restore_backoff
 from gossipgroups.calling.tls.keychain import REMOVAL_GRACE, has_revoked_key
 from gossipgroups.calling.tls.ssl_internals import HANDSHAKE_RECORD
 from gossipgroups.protocol.ids import Address
@@ -41,8 +42,10 @@ REFUSAL = (
 class SealedPort:
     """What the connections of one server share."""
 
-    def __init__(self, context: ssl.SSLContext, group: Name, *, admits_plain: bool) -> None:
-        self.context, self._group = context, group
+    def __init__(
+        self, context: ssl.SSLContext, group: Name, return_timeout: float, *, admits_plain: bool
+    ) -> None:
+        self.context, self._group, self.return_timeout = context, group, return_timeout
         self.connections: set[SealedConnection] = set()
         self.plain_clients: set[Address | None] = set()
         """The peers of the connections that were admitted without TLS."""
@@ -126,6 +129,7 @@ class SealedConnection(asyncio.Protocol, asyncio.Transport):
     def connection_lost(self, exc: Exception | None) -> None:
         """Pass it on."""
         self._handshake_timer.cancel()
+        restore_backoff(self.get_extra_info("socket"))  # the loop closes the socket next
         self._port.connections.discard(self)
         if self._is_plain:
             self._port.plain_clients.discard(self._client)
@@ -190,6 +194,7 @@ class SealedConnection(asyncio.Protocol, asyncio.Transport):
         try:
             if not self._is_admitted:
                 tls.do_handshake()
+                limit_backoff(self.get_extra_info("socket"), self._port.return_timeout)  # it is a member
                 self._admit()
             while self._incoming.pending:
                 received.append(tls.read(RECORD_SIZE))

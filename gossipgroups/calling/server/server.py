@@ -424,7 +424,9 @@ class Server(uvicorn.Server):
         self._follow_encryption(encryption_of(get_handle()))
         if own_tls is None and not is_simulated():
             context = Keychain(get_handle).create_server_context(protocols)
-            port = self._sealed_port = SealedPort(context, self._group, admits_plain=self._follows_encryption)
+            return_timeout = get_handle().settings.config.return_timeout
+            port = SealedPort(context, self._group, return_timeout, admits_plain=self._follows_encryption)
+            self._sealed_port = port
             wrap_protocols(self, partial(SealedConnection, port))
             add_middleware(self, lambda app: CallersScheme(app, port.plain_clients))
 
