@@ -10,7 +10,7 @@ import httpcore2
 import httpx2
 import pytest
 
-from gossipgroups import get_coordinator
+from gossipgroups import get_coordinator, owner
 from gossipgroups.calling import AsyncGroupTransport, GroupTransport
 from gossipgroups.calling.caller.causes import shows_failed_connect
 from tests.calling.world import GROUP, client_of, simulated
@@ -61,6 +61,32 @@ async def test_disconnect_that_looks_like_a_failed_connect_repeats_only_a_get(
         world.serve(name)
     await world.call(program)
     assert len(set(received)) == len(received) == deliveries
+
+
+@simulated
+async def test_slow_handshakes_of_other_requests_move_no_key(world):
+    async def shake_hands(request):
+        name, step = request.extensions["member_id"], {"timeout": request.extensions["timeout"]["connect"]}
+        await request.extensions["trace"]("connection.start_tls.started", step)
+        if name == "a" and step["timeout"] < 20:
+            timeouts.append(step["timeout"])
+            await asyncio.sleep(step["timeout"])
+            raise httpx2.ConnectTimeout("")
+        return httpx2.Response(200, text=name)
+
+    async def program(coordinator):
+        options = {"transport": httpx2.MockTransport(shake_hands), "key": lambda sent: sent.url.query or None}
+        async with client_of(httpx2, coordinator, timeout=30, **options) as client:
+            while len(timeouts) < 4:
+                assert (await client.post("/")).text == "b"
+                await asyncio.sleep(0.5)
+            return (await client.post(f"/?{key}")).text
+
+    timeouts = []
+    key = next(key for key in "klmnopqrst" if owner(["a", "b"], key) == "a")
+    world.serve("a")
+    world.serve("b")
+    assert await world.call(program) == "a"
 
 
 @simulated

@@ -109,7 +109,7 @@ class Exchange:
         if self._lag is not None:
             self._lag.begin_wait(self.call)
         self._connect_timeout = max(self._connect_timeout, member.connect_timeout)
-        self._is_connecting = self._has_sent = self._awaits_handshake = False
+        self._is_connecting = self._has_sent = self._has_begun_handshake = False
         self._sealed = None
         self._step_started = now
         return None
@@ -169,10 +169,8 @@ class Exchange:
         if event == "connection.connect_tcp.complete":
             sock = info["return_value"].get_extra_info("socket")
             limit_backoff(sock, self._roster.handle.settings.config.return_timeout)
-        elif event == "connection.start_tls.started" and self._belongs_to_member:
-            # The member's kernel has answered, but a handshake needs several turns of the member's loop. That
-            # is a wait for the member, like the wait for its reply, and no reason to try another.
-            self._awaits_handshake = True
+        elif event == "connection.start_tls.started":
+            self._has_begun_handshake = True
             set_step_timeout(info, self._connect_limit + self._allowance)
         return self._sealed is None or self._sealed.steer(event, info)
 
@@ -218,8 +216,7 @@ class Exchange:
         # may have an idle connection to another one.
         if self._belongs_to_member and shortage is not None:
             return False
-        is_timeout = isinstance(error, self.http.ConnectTimeout)
-        if is_timeout and self._awaits_handshake and not self.call.lost.done():
+        if self._belongs_to_member and self._is_slow_handshake(error):
             return False
         self._last_error = error
         self._destination.tried.append(self.call.member)
@@ -227,6 +224,7 @@ class Exchange:
         if not self._is_unsent(error):
             self._deadline = self._clock() + self._patience  # the reply may have been awaited for long
             return has_attempts and self._is_safe_to_repeat(error)
+        is_timeout = isinstance(error, self.http.ConnectTimeout)
         if is_timeout and shortage is None:
             self._connect_timeout = min(2 * self._connect_timeout, self._patience)
             # Otherwise every probe of a distant member would time out too, and it would be avoided for ever.
@@ -281,7 +279,9 @@ class Exchange:
         if is_local:
             self._outcomes.disregard(call)
         else:
-            self._outcomes.record_failure(call, Failure(reason, is_outage=True), self._clock())
+            # Outages move keys, whose own requests would have waited longer.
+            gave_up_early = self._is_slow_handshake(error) and self._connect_limit < self._patience
+            self._outcomes.record_failure(call, Failure(reason, is_outage=not gave_up_early), self._clock())
         member = self._roster.describe(call.member)
         error.args = (f"the call to {member} failed: {reason}; {self._advice_for(error, shortage)}",)
         return shortage
@@ -306,7 +306,9 @@ class Exchange:
     @property
     def _connect_limit(self) -> float:
         """The seconds that the member gets for the current step of a connection."""
-        if self._awaits_handshake:
+        if self._has_begun_handshake and self._belongs_to_member:
+            # The member's kernel has answered, but a handshake needs several turns of the member's loop. That
+            # is a wait for the member, like the wait for its reply, and no reason to try another.
             return self._patience
         return min(self._connect_timeout, self._patience)
 
@@ -442,6 +444,10 @@ class Exchange:
         return self._is_connecting or shows_failed_connect(
             error, self._request.method, self._callers_exception
         )
+
+    def _is_slow_handshake(self, error: BaseException) -> bool:
+        is_timeout = isinstance(error, self.http.ConnectTimeout)
+        return is_timeout and self._has_begun_handshake and not self.call.lost.done()
 
     def _is_safe_to_repeat(self, error: BaseException) -> bool:
         http = self.http
