@@ -249,7 +249,7 @@ def open_proxy(monkeypatch):
                 task_status.started()
                 if host == "proxy":
                     await ChangeHandler(Command([], 60), None, Reaper(), host).follow(coordinator, ["web"], 0)
-                if host != "other":
+                if host not in ("other", "third"):
                     await coordinator.join_group("web", create=True)
                 await trio.sleep_forever()
 
@@ -259,7 +259,7 @@ def open_proxy(monkeypatch):
             await nursery.start(network.run, host, program, host)
             await trio.sleep(1)
 
-        with SimulatedNetwork(hosts=["proxy", "other", *"abcde"]) as network:
+        with SimulatedNetwork(hosts=["proxy", "other", "third", *"abcde"]) as network:
             async with trio.open_nursery() as nursery:
                 for host in ("proxy", *hosts):
                     await start(host)
@@ -305,6 +305,15 @@ async def test_backends_that_are_lost_one_by_one_or_replaced_are_dropped(open_pr
         proxy.scopes["e"].cancel()
         await trio.sleep(5)
         assert proxy.runs[-1] == ""
+
+
+@pytest.mark.long
+async def test_losses_outside_the_group_do_not_add_up(open_proxy, autojump_clock):
+    async with open_proxy("other", "third", *"ab") as proxy:
+        for host in ("other", "third", "a"):
+            proxy.network.crash(host, silent=True)
+            await trio.sleep(30)
+        assert proxy.runs[-1] == "b"
 
 
 @pytest.mark.long

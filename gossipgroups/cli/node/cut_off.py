@@ -24,9 +24,18 @@ class CutOffGuard:
         """The nodes that were lost while most hosts answered. Replaced machines must not add up."""
         self._is_holding = False
 
+    def settle(self, snapshot: Snapshot) -> None:
+        """Stop counting the losses that are over, which need not have changed the group."""
+        has_suspects = any(node.status is Status.SUSPECT for node in snapshot.registers.values())
+        if not has_suspects and _reaches_most_hosts(snapshot, self._new_losses(snapshot)):
+            self._earlier_losses = snapshot.lost
+
+    def _new_losses(self, snapshot: Snapshot) -> set[Address]:
+        return {snapshot.registers[node_id].address for node_id in snapshot.lost - self._earlier_losses}
+
     def admit(self, view: View, snapshot: Snapshot) -> bool:
         """Return whether to run the command with `view`, and if so, take that view as the last."""
-        lost = {snapshot.registers[node_id].address for node_id in snapshot.lost - self._earlier_losses}
+        lost = self._new_losses(snapshot)
         reaches_most_hosts = _reaches_most_hosts(snapshot, lost)
         drops_lost_member = any(
             address in lost for member, address in self._addresses.items() if member not in view.members
