@@ -12,6 +12,7 @@ import sys
 from contextlib import suppress
 from typing import Any
 
+from gossipgroups.config import Config
 from gossipgroups.transport.network import KERNEL, current_network
 
 TCP_RTO_MAX_MS = 44
@@ -21,12 +22,13 @@ SHORTEST_LIMIT = 2.0
 KERNEL_LIMIT = 120.0
 """The default, and the most that the kernel accepts."""
 PAUSES_PER_WAIT = 8
-"""So many pauses fit into `return_timeout`, so that the connection outlasts the wait for a dead node."""
+"""So many pauses fit into the wait for a silent node, so that the connection outlasts that wait."""
 
 
-def limit_backoff(sock: Any, return_timeout: float) -> None:
+def limit_backoff(sock: Any, config: Config) -> None:
     """Limit the pauses of a connected socket, which may be `None`, if the kernel can."""
-    _set_limit(sock, min(max(SHORTEST_LIMIT, return_timeout / PAUSES_PER_WAIT), KERNEL_LIMIT))
+    wait = config.silent_timeout + config.return_timeout
+    _set_limit(sock, min(max(SHORTEST_LIMIT, wait / PAUSES_PER_WAIT), KERNEL_LIMIT))
 
 
 def restore_backoff(sock: Any) -> None:

@@ -22,7 +22,7 @@ class NodeKeys:
         """Note the node's current ring."""
         if ring is None or ring is self.ring:
             return
-        for key in self.secret_keys.values():
+        for key in () if self.ring is None else self.ring.keys:
             if key not in ring.keys:
                 self._removed_at[key.id] = monotonic()
         self.ring, self.secret_keys = ring, {key.id: key for key in ring.keys if key is not PLAIN}

@@ -2,16 +2,17 @@
 
 import asyncio
 import ssl
-from contextlib import closing
+from contextlib import closing, nullcontext
 
 import anyio
 import httpx2
 import pytest
 
 from gossipgroups import PLAIN, InvalidValue, KeyFile, KeyRing, get_coordinator, open_coordinator
-from gossipgroups.calling import Server, ServerTLS, advertised
+from gossipgroups.calling import Clients, Server, ServerTLS, advertised
 from gossipgroups.calling.rules.choice import OPEN, PORT, SEALED_PORT
 from gossipgroups.calling.server import sealed_connection
+from tests.calling.sealed import GROUP as SEALED_GROUP
 from tests.calling.sealed import OLD, Cluster, in_asyncio, port_of, until
 from tests.calling.world import GROUP, config_of, reply, simulated, trusting
 
@@ -148,3 +149,43 @@ async def test_running_server_is_sealed_by_the_steps_that_enable_encryption(loop
         assert (await call_without_the_key()).status_code == 403
         await wait_for_calls(with_tls=True)
         assert list(server.capabilities) == [SEALED_PORT]
+
+
+@pytest.mark.long
+@in_asyncio
+async def test_plain_connection_of_a_cancelled_server_ends_with_plain(monkeypatch):
+    monkeypatch.setattr(sealed_connection, "REMOVAL_GRACE", 0)
+    async with Cluster() as cluster:
+        server = cluster.create_server(alice := await cluster.join("alice", OLD, PLAIN))
+        serving = asyncio.create_task(server.serve())
+        await anext(alice.views(SEALED_GROUP, min_members=1))
+        reader, writer = await asyncio.open_connection("127.0.0.1", port_of(server))
+        cluster.enter_context(closing(writer))
+        writer.write(request := b"GET / HTTP/1.1\r\nhost: agents\r\n\r\n")
+        await reader.readuntil(b"0\r\n\r\n")
+        serving.cancel()
+        await asyncio.wait([serving])
+        await alice.remove_key(PLAIN.id)
+        await cluster.wait_for_keys(OLD)
+        writer.write(request)
+        assert (await reader.read(1), cluster.app.paths) == (b"", ["/"])
+
+
+@pytest.mark.long
+@in_asyncio
+async def test_block_that_has_a_plain_client_ends_with_plain():
+    def connect(host, port, tls=None):
+        return nullcontext()
+
+    async def use(clients):
+        async with clients.use():
+            await alice.use_key(OLD.id)
+            await until(lambda: SEALED_PORT in server.capabilities)
+            await alice.remove_key(PLAIN.id)
+            await asyncio.Event().wait()
+
+    async with Cluster() as cluster:
+        server = await cluster.serve(alice := await cluster.join("alice", PLAIN, OLD))
+        async with Clients(alice, SEALED_GROUP, connect, errors=OSError) as clients:
+            with pytest.raises(OSError, match="alice"):
+                await use(clients)

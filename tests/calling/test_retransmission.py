@@ -5,6 +5,7 @@ import sys
 
 import pytest
 
+from gossipgroups import Config
 from gossipgroups.calling.retransmission import TCP_RTO_MAX_MS, limit_backoff
 from tests.calling.sealed import Cluster, in_asyncio, until
 
@@ -24,10 +25,12 @@ def _skip_older_kernels():
             pytest.skip("needs Linux 6.15")
 
 
-@pytest.mark.parametrize(("return_timeout", "limit"), [(0, 2), (6, 2), (64, 8), (86_400, 120)])
-def test_limit_grows_with_the_wait_for_a_dead_node(return_timeout, limit):
+@pytest.mark.parametrize(
+    ("silent", "returning", "limit"), [(1, 0, 2), (1, 6, 2), (1, 63, 8), (58, 6, 8), (1, 86_400, 120)]
+)
+def test_limit_grows_with_the_wait_for_a_silent_node(silent, returning, limit):
     with socket.socket() as sock:
-        limit_backoff(sock, return_timeout)
+        limit_backoff(sock, Config(silent_timeout=silent, return_timeout=returning))
         assert limit_of(sock) == limit
 
 

@@ -31,6 +31,7 @@ from gossipgroups.calling.tls.keychain import NO_COMMON_KEY, Credentials, needs_
 from gossipgroups.errors import GossipError, InvalidValue
 from gossipgroups.process.futures import Future
 from gossipgroups.protocol.ids import Address
+from gossipgroups.protocol.keys import PLAIN
 
 CONNECT_TIMEOUT = 10.0
 """Seconds in which a connection must open, or close."""
@@ -258,6 +259,7 @@ class Connector[C]:
         outlasts_key = False
         for connection in list(self._unclosed):
             if (credentials := connection._credentials) is None:
+                self._end_if_unsealed(connection)
                 continue
             if credentials.key != self._router.keychain.key_for(connection._member):
                 self.replace(connection, delay=0)
@@ -266,6 +268,13 @@ class Connector[C]:
             elif credentials.is_removed:
                 outlasts_key = True
         return outlasts_key
+
+    def _end_if_unsealed(self, connection: Connection[C]) -> None:
+        """End a plain connection's calls once its member is sealed, and this node requires a key."""
+        latest = self.connections.get(connection.name)
+        is_superseded = latest is not None and needs_tls(latest._member) and not connection._member.is_sealed
+        if is_superseded and self._roster.handle.keys.seconds_since_removal(PLAIN) is not None:
+            connection.abort_calls()
 
     def _drop(self, name: str) -> None:
         """Stop connecting to a member."""

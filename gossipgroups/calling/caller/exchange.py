@@ -168,7 +168,7 @@ class Exchange:
         """Adjust the step of a `trace` event. Return false if its new stream must not be used."""
         if event == "connection.connect_tcp.complete":
             sock = info["return_value"].get_extra_info("socket")
-            limit_backoff(sock, self._roster.handle.settings.config.return_timeout)
+            limit_backoff(sock, self._roster.handle.settings.config)
         elif event == "connection.start_tls.started":
             self._has_begun_handshake = True
             set_step_timeout(info, self._connect_limit + self._allowance)

@@ -114,8 +114,8 @@ def _refuse_if_exposed(handle: NodeHandle, group: Name, capabilities: object) ->
     if _is_exposed(handle, capabilities):
         raise InvalidValue(
             f"cannot advertise the plain port {port_of(capabilities)} in group {group!r}, because the "
-            "cluster has a key; seal the server with ServerTLS, and publish tls.capabilities(port), or add "
-            f"the capability {OPEN!r}: True to let anyone call it"
+            "cluster has a key, if only the user's default one; seal the server with ServerTLS, and publish "
+            f"tls.capabilities(port), or add the capability {OPEN!r}: True to let anyone call it"
         )
 
 

@@ -12,18 +12,18 @@ from __future__ import annotations
 
 import asyncio
 import ssl
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
-from math import inf
 from typing import Any, cast
 
 from gossipgroups.api.arguments import Name
 from gossipgroups.calling.log import logger
-from gossipgroups.calling.loops import current_time
 from gossipgroups.calling.retransmission import limit_backoff, restore_backoff
 from gossipgroups.calling.tls.keychain import REMOVAL_GRACE, has_revoked_key
 from gossipgroups.calling.tls.ssl_internals import HANDSHAKE_RECORD
 from gossipgroups.protocol.ids import Address
+from gossipgroups.protocol.keys import PLAIN
+from gossipgroups.runtime.handle import NodeHandle
 
 HANDSHAKE_TIMEOUT = 60.0
 """Seconds, as in asyncio."""
@@ -43,23 +43,27 @@ class SealedPort:
     """What the connections of one server share."""
 
     def __init__(
-        self, context: ssl.SSLContext, group: Name, return_timeout: float, *, admits_plain: bool
+        self,
+        context: ssl.SSLContext,
+        group: Name,
+        get_handle: Callable[[], NodeHandle],
+        *,
+        admits_plain: bool,
     ) -> None:
-        self.context, self._group, self.return_timeout = context, group, return_timeout
+        self.context, self._group, self.get_handle = context, group, get_handle
         self.connections: set[SealedConnection] = set()
         self.plain_clients: set[Address | None] = set()
         """The peers of the connections that were admitted without TLS."""
-        self._plain_until = inf if admits_plain else -inf
+        self._admits_plain = admits_plain
         self._has_warned = False
 
     @property
     def admits_plain(self) -> bool:
-        """Whether a client needs no key."""
-        return current_time() < self._plain_until
-
-    def revoke_plain(self) -> None:
-        """Treat `plain` like any removed key, whose callers may not have heard of the removal yet."""
-        self._plain_until = min(self._plain_until, current_time() + REMOVAL_GRACE)
+        """Whether a client needs no key. `plain` has the grace of any removed key, and never returns."""
+        seconds = self.get_handle().keys.seconds_since_removal(PLAIN)
+        if seconds is not None and seconds >= REMOVAL_GRACE:
+            self._admits_plain = False
+        return self._admits_plain
 
     def end_revoked(self) -> None:
         """Drop the connections of removed keys, which would otherwise last until their next use."""
@@ -140,7 +144,9 @@ class SealedConnection(asyncio.Protocol, asyncio.Transport):
         """Pass on what the client has sent, once it is admitted."""
         if self._is_refused:
             return
-        if self._is_plain:
+        if self._is_plain and self.is_revoked:  # the server's own check ends when it begins to stop
+            self.abort()
+        elif self._is_plain:
             self._protocol.data_received(data)
         elif self._tls is not None:
             self._receive_records(self._tls, data)
@@ -194,7 +200,8 @@ class SealedConnection(asyncio.Protocol, asyncio.Transport):
         try:
             if not self._is_admitted:
                 tls.do_handshake()
-                limit_backoff(self.get_extra_info("socket"), self._port.return_timeout)  # it is a member
+                # It is a member.
+                limit_backoff(self.get_extra_info("socket"), self._port.get_handle().settings.config)
                 self._admit()
             while self._incoming.pending:
                 received.append(tls.read(RECORD_SIZE))
@@ -224,7 +231,10 @@ class SealedConnection(asyncio.Protocol, asyncio.Transport):
             self._early_output += data
             return
         if self._is_plain:
-            self._socket.write(data)
+            if self.is_revoked:
+                self.abort()
+            else:
+                self._socket.write(data)
             return
         if self._tls is None or self.is_closing():
             return

@@ -424,8 +424,7 @@ class Server(uvicorn.Server):
         self._follow_encryption(encryption_of(get_handle()))
         if own_tls is None and not is_simulated():
             context = Keychain(get_handle).create_server_context(protocols)
-            return_timeout = get_handle().settings.config.return_timeout
-            port = SealedPort(context, self._group, return_timeout, admits_plain=self._follows_encryption)
+            port = SealedPort(context, self._group, get_handle, admits_plain=self._follows_encryption)
             self._sealed_port = port
             wrap_protocols(self, partial(SealedConnection, port))
             add_middleware(self, lambda app: CallersScheme(app, port.plain_clients))
@@ -439,8 +438,6 @@ class Server(uvicorn.Server):
                 "TLS, require client certificates with ssl_cert_reqs, or call server.admit_anyone()"
             )
         self._follows_encryption = encryption is not Encryption.REQUIRED
-        if encryption is Encryption.REQUIRED and self._sealed_port is not None:
-            self._sealed_port.revoke_plain()
         self._server_member.set_sealed(encryption >= Encryption.IN_USE)
 
     def _list_work(self) -> Collection[object]:
