@@ -128,7 +128,8 @@ def _diagnose_open_ports(
                 f"add the capability {OPEN!r}: True if it is meant to be open",
             )
         else:
-            yield note(Cause.KEYS, f"{text}. Ignore this if the server is meant to be open")
+            advice = "Unless it is meant to be open, restart a server of 0.12.0 that started with 'plain'"
+            yield note(Cause.KEYS, f"{text}. {advice}")
 
 
 def _listed(ports: Iterable[PublishedPort]) -> str:
