@@ -55,9 +55,13 @@ class Fault:
     def parse(cls, table: Mapping[str, object]) -> Fault:
         """Parse one `[[fault]]` table. Raises `InvalidValue`."""
         actions = [key for key in table if key in OUTAGES]
-        if not actions:
-            raise InvalidValue(_explain_missing_kind(table))
-        values.check_keys(table, cls.known_keys(table))
+        known = cls.known_keys(table)
+        if not actions and not any(values.suggest_key(key, OUTAGES) for key in table if key not in known):
+            raise InvalidValue(
+                f"it names no kind of fault; add one of {', '.join(OUTAGES)} with the affected nodes as its "
+                'value, as in kill = 2 or cut = "zone1"'
+            )
+        values.check_keys(table, known)
         if len(actions) != 1:
             raise InvalidValue(f"expected exactly one of {', '.join(OUTAGES)}, got {len(actions)}")
         [action] = actions
@@ -103,15 +107,6 @@ class Fault:
         if self.action == "lossy":
             return f"lose {100 * self.loss:g}% of the packets of {target}{length}"
         return f"{self.action.replace('_', ' ')} {target}{length}"
-
-
-def _explain_missing_kind(table: Mapping[str, object]) -> str:
-    """Return the error for a fault without its kind, which may be misspelt or be given as a value."""
-    hints = (values.suggest_key(key, OUTAGES) for key in table if key not in Fault.known_keys(table))
-    return (
-        f"it names no kind of fault{next(filter(None, hints), '')}; add one of {', '.join(OUTAGES)} with the "
-        'affected nodes as its value, as in kill = 2 or cut = "zone1"'
-    )
 
 
 _Plan = dict[int, tuple[float, float]]
