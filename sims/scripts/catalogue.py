@@ -53,7 +53,7 @@ SCRIPTS = {
         "sims.experiments.deployment": Script("deployments of up to 2,000 nodes", HOURS, 5),
         "sims.experiments.large_job": Script("one job on hundreds of nodes", 40 * MINUTE, 10),
         "sims.experiments.rollout": Script("shards that are slow to load", 20 * MINUTE, 10),
-        "sims.experiments.periodic": Script("extra and missed runs of periodic work", 10 * MINUTE, 10),
+        "sims.experiments.periodic": Script("extra and missed periodic runs", 10 * MINUTE, 10),
         "sims.experiments.updates": Script("continuous capability updates", 20 * MINUTE, 10),
         "sims.experiments.detection": Script("crashes under loss and stalls", HOURS, 30),
         "sims.experiments.regions": Script("a cluster on five continents", 30 * MINUTE, 40),

@@ -41,8 +41,8 @@ def test_sample_passes(tmp_path, test):
     [
         pytest.param(
             SERVICE,
-            '"agents", report)',
-            '"agents", report, key=ready.member_id)',
+            '"1s", report)',
+            '"1s", report, key=ready.member_id)',
             id="every member runs the job",
         ),
         pytest.param(SERVICE, '"http://agents/status"', '"http://agents/missing"', id="calls fail"),
