@@ -56,7 +56,8 @@ class Fault:
         """Parse one `[[fault]]` table. Raises `InvalidValue`."""
         actions = [key for key in table if key in OUTAGES]
         known = cls.known_keys(table)
-        if not actions and not any(values.suggest_key(key, OUTAGES) for key in table if key not in known):
+        unknown = next((key for key in table if key not in known), "")
+        if not actions and not values.suggest_key(unknown, OUTAGES):  # a misspelt kind is named below
             raise InvalidValue(
                 f"it names no kind of fault; add one of {', '.join(OUTAGES)} with the affected nodes as its "
                 'value, as in kill = 2 or cut = "zone1"'
