@@ -62,7 +62,7 @@ async def test_server_with_a_certificate_stops_when_its_node_gets_a_key(world, c
             server = Server(config_of(greet, ssl_certfile=certificate), coordinator, GROUP)
             serving = asyncio.create_task(server.serve())
             await anext(coordinator.views(GROUP, min_members=1))
-            keys.write(KeyRing([PLAIN, OLD]))
+            await coordinator.add_key(OLD)
             with pytest.raises(InvalidValue, match=r"certificate in uvicorn\.Config"):
                 await serving
 
@@ -96,7 +96,8 @@ async def test_plain_port_is_advertised_only_with_the_mark(world):
 async def test_removal_of_plain_ends_the_block_of_a_plain_port(world, keys, backend, ring, mark, is_ended):
     async def advertise(coordinator):
         async with advertised(coordinator, GROUP, ServerTLS(coordinator).capabilities(80, **mark)):
-            keys.write(KeyRing([OLD]))
+            await coordinator.use_key(OLD.id)
+            await coordinator.remove_key(PLAIN.id)
             await anyio.sleep(10)
 
     async def program():
