@@ -20,7 +20,7 @@ NEWS_PERIODS = 2
 
 
 def open_calls_of(snapshot: Snapshot, node_id: NodeId) -> int | None:
-    """Return the number of calls that a cordoned node has yet to finish, or `None` if it has not told."""
+    """Return the number of calls that a cordoned node has yet to finish, or `None` if it has no report."""
     packed = read_status(snapshot, SUBJECT, node_id)
     match None if packed is None else decode_capabilities(packed):
         case [int(count), *_]:

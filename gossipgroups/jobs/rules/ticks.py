@@ -5,8 +5,8 @@ shows that the others can hear of the run. Afterwards it publishes the tick, and
 that has converged too.
 
 Every caller remembers the latest tick that it has seen. It publishes that only while no owner shows it, so a
-tick costs two writes, however many callers there are. Otherwise its record is outdated, and says that no tick
-is due.
+tick costs two writes, however many callers there are. While an owner shows it, the caller's own record grows
+stale. That record then says that no tick is due, or a newcomer that saw only it would repeat one.
 """
 
 from __future__ import annotations
@@ -37,6 +37,7 @@ MAX_SKEW = 300_000
 """Milliseconds by which a remembered tick may be ahead of the owner's clock, unless it is the next tick."""
 MIN_WAIT = 0.001
 NEVER = MAX_TIME - 1
+"""The `since` of a stale record. No tick comes after it."""
 
 
 class Ownership(NamedTuple):
@@ -102,7 +103,7 @@ class Ticker:
 
     @property
     def running_tick(self) -> int | None:
-        """That of the run which is under way."""
+        """The tick of the run that is under way."""
         return None if self._run is None else self._run.tick
 
     def inherit(self, previous: Ticker) -> None:
