@@ -3,8 +3,6 @@
 Joins and leaves alternate for each member. Replaying a group's events yields its last reported view.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Any, Literal
 

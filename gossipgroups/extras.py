@@ -1,7 +1,5 @@
 """Errors that name the extra which installs a missing package."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

@@ -4,8 +4,6 @@ A callable may be a mock, a lazy proxy or a method of an object that holds passw
 can run the application's code, and its `repr` must not reach a log.
 """
 
-from __future__ import annotations
-
 import inspect
 from annotationlib import Format
 from collections.abc import Callable

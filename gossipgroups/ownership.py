@@ -1,7 +1,5 @@
 """Hashes keys to shards, and to group members by weighted rendezvous hashing."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from functools import lru_cache
 from hashlib import blake2b

@@ -5,8 +5,6 @@ except socket I/O. A per-join cost that grows with the number of joins indicates
 `bulk_hosted.py` and `bulk_nodes.py` add the measurements on real processes.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager

@@ -4,8 +4,6 @@ Every cluster has new processes. Its start-up lasts from the first coordinator u
 member, so it excludes the start of the interpreters.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass

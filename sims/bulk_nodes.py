@@ -4,8 +4,6 @@ All nodes share one thread, so on an idle machine a start or a change lasts abou
 table has the CPU time, because that depends far less on the machine's load.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from secrets import token_hex
 from statistics import median

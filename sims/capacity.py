@@ -1,7 +1,5 @@
 """Memory of a node's state at its limits: `python -m sims.capacity`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from itertools import chain
 

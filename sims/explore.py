@@ -8,8 +8,6 @@ Exits with status 1 on a violation, or if a required fault or status never occur
 is given.
 """
 
-from __future__ import annotations
-
 import sys
 from collections import Counter
 from contextlib import closing

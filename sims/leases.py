@@ -3,8 +3,6 @@
 It runs the real protocol and the real rules for jobs, but no coordinators, which take several times the CPU.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import lru_cache

@@ -7,8 +7,6 @@
 Exits with status 1 on an invariant violation.
 """
 
-from __future__ import annotations
-
 import sys
 from dataclasses import asdict
 from pathlib import Path

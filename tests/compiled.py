@@ -4,8 +4,6 @@ For a given seed, the installed mypyc build must send the same datagrams at the 
 this tree. The scenarios cover packet loss, crashes, stalls, group changes and encryption.
 """
 
-from __future__ import annotations
-
 import pickle
 import random
 import subprocess

@@ -4,8 +4,6 @@ Run it in a directory that has `tests/`, `sims/` and `pyproject.toml` but not th
 source would shadow the installed wheel.
 """
 
-from __future__ import annotations
-
 import importlib
 import pkgutil
 import subprocess

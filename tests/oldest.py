@@ -4,8 +4,6 @@
 another, and would not cover the build back end.
 """
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

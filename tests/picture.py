@@ -3,8 +3,6 @@
 The file's name selects the picture. Requires Chromium and the `sims` and `test` extras.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import tempfile

@@ -1,7 +1,5 @@
 """Rewrites all stored output, and wraps the prose of the pages: `python -m tests.samples`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

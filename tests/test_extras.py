@@ -1,7 +1,5 @@
 """Without its extra, each public feature names that extra. The rest of the library needs none."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossipgroups.extras import requiring_extra

@@ -4,8 +4,6 @@ Only building a compiled wheel may need a compiler, so every installation runs w
 also find a suitable wheel for every platform.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Bridges futures and calls from other threads into an asyncio loop."""
 
-from __future__ import annotations
-
 import asyncio
 import types
 from collections.abc import Callable, Generator

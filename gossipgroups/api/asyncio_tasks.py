@@ -4,8 +4,6 @@ In trio, a cancellation stays in effect until it is handled. In asyncio it is a 
 continues if that is discarded, and a second one interrupts the cleanup.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Generator

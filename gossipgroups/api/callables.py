@@ -1,7 +1,5 @@
 """Checks the application's callbacks, handlers and jobs, and what they return or raise."""
 
-from __future__ import annotations
-
 import inspect
 import sys
 from collections.abc import Callable, Coroutine

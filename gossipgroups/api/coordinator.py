@@ -5,8 +5,6 @@
 - Callbacks and event streams run in the caller's trio run. A slow one cannot block the protocol.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, closing

@@ -1,7 +1,5 @@
 """Sets and lifts cordons, for both kinds of coordinator."""
 
-from __future__ import annotations
-
 from ipaddress import ip_address
 
 from gossipgroups.api.arguments import Name

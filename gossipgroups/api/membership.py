@@ -1,7 +1,5 @@
 """Ties a member to a `with` block, in trio, asyncio and threads."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import ExitStack, suppress
 from dataclasses import replace

@@ -3,8 +3,6 @@
 The node may linger after the coordinator's block, so its task cannot be in that block's nursery.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Awaitable, Callable
 from contextvars import copy_context

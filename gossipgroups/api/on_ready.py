@@ -1,7 +1,5 @@
 """Runs the application's `on_ready` function once a start has finished, possibly in the background."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable, Iterator
 from concurrent.futures import CancelledError

@@ -5,8 +5,6 @@ except in a worker thread, where it runs to completion and its result is discard
 where the function runs, because a generator or a lazy database query would block the gossip loop.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

@@ -5,8 +5,6 @@ The attributes of its module give the effective settings, whether they come from
 the environment or another option.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import threading

@@ -1,7 +1,5 @@
 """Immutable views of a group, and the stream that yields them in trio, asyncio and threads."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Validates the arguments of the transports, `Clients` and `Server`."""
 
-from __future__ import annotations
-
 import re
 from inspect import iscoroutinefunction
 

@@ -5,8 +5,6 @@ The pause between retransmissions doubles, so data that is lost in an outage of 
 `TCP_USER_TIMEOUT` cannot make up for that, because it also ends a connection whose peer merely does not read.
 """
 
-from __future__ import annotations
-
 import socket
 import sys
 from contextlib import suppress

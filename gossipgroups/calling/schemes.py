@@ -5,8 +5,6 @@ Any other caller asks for `https`, and a redirect to `http` would make it repeat
 So the scheme is `https` unless a transport says otherwise.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container
 from typing import Any
 

@@ -3,8 +3,6 @@
 This package can be imported without click and rich, so that `main` can report that they are missing.
 """
 
-from __future__ import annotations
-
 import signal
 import sys
 

@@ -4,8 +4,6 @@ Implementations are imported lazily, because most commands need neither trio nor
 importing those takes longer than the command itself.
 """
 
-from __future__ import annotations
-
 __lazy_modules__ = [
     "gossipgroups.cli.ask",
     "gossipgroups.cli.check.command",

@@ -1,7 +1,5 @@
 """Rich consoles and tables. Redirected output has no control codes, wrapping or truncation."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable, Sequence
 

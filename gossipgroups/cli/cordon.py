@@ -1,7 +1,5 @@
 """`gossipgroups cordon` and `uncordon`: take hosts or processes out of service, and put them back."""
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Collection, Iterator, Sequence

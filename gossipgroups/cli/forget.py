@@ -6,8 +6,6 @@ a new process knows the absent nodes only from its peers, and has no registers f
 It also ends the wait of new processes for silent listed hosts (`protocol/quorum/founding.py`).
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Runs a command in a temporary node, for the requests and changes that an observer cannot make."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Awaitable, Callable
 from dataclasses import replace

@@ -3,8 +3,6 @@
 Only `keygen` without a file prints a key. The other commands print key ids, which are not secret.
 """
 
-from __future__ import annotations
-
 # JSON needs no rich, and a key file needs no query.
 __lazy_modules__ = [
     "gossipgroups.cli.console",

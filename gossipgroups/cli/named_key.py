@@ -1,7 +1,5 @@
 """`gossipgroups jobs --named-key`: asks the owner of one named key how it is doing."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from gossipgroups import Coordinator

@@ -3,8 +3,6 @@
 A rich table would take seconds for 10,000 rows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from gossipgroups.formatting.text import printable

@@ -1,7 +1,5 @@
 """Option parsing for `gossipgroups plan`."""
 
-from __future__ import annotations
-
 __lazy_modules__ = ["gossipgroups.cli.plan"]
 
 from typing import Any

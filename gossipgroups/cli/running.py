@@ -3,8 +3,6 @@
 User and network errors are printed on one line, with exit status 1. A traceback indicates a bug.
 """
 
-from __future__ import annotations
-
 # Local queries need no trio.
 __lazy_modules__ = ["trio"]
 

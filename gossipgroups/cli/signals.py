@@ -1,7 +1,5 @@
 """Signal handling that the commands share."""
 
-from __future__ import annotations
-
 import os
 import signal
 

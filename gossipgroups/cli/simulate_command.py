@@ -1,7 +1,5 @@
 """Lists `gossipgroups simulate` without importing the simulator, which would slow down every command."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

@@ -6,8 +6,6 @@ Its name combines a hash of the cluster name with the node ID. The directory may
 that do not match this format exactly are skipped.
 """
 
-from __future__ import annotations
-
 import hashlib
 import ipaddress
 import json

@@ -5,8 +5,6 @@ A *door* is a UDP port that is derived from the cluster's name. One process on e
 clusters can list the same hosts.
 """
 
-from __future__ import annotations
-
 from hashlib import blake2b
 
 from gossipgroups.protocol.ids import encode_name

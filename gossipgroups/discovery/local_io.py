@@ -5,8 +5,6 @@ calls can hold every token, as in a database outage. Calls that hang on the netw
 in `threads`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import trio

@@ -1,7 +1,5 @@
 """Resolves host names. A name that does not resolve in time yields no addresses rather than an error."""
 
-from __future__ import annotations
-
 import contextlib
 import ipaddress
 import socket

@@ -4,8 +4,6 @@ Each coordinator registers under a user-specified service and browses for peers.
 extra, whose blocking calls run in worker threads.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import threading
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 This is a separate module so that query commands need not import the runtime.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import stat

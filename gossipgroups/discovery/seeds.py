@@ -4,8 +4,6 @@ Trying a seed costs one datagram, so a wrong or stale seed is harmless. Resoluti
 seed function are logged and never raised.
 """
 
-from __future__ import annotations
-
 import contextlib
 import importlib.util
 import itertools

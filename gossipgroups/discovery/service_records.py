@@ -3,8 +3,6 @@
 Requires dnspython (the `dns` extra), because `getaddrinfo` cannot query SRV records.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING

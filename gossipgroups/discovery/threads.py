@@ -4,8 +4,6 @@ A thread cannot be cancelled, only abandoned. An abandoned thread would keep its
 limiter, so retrying a hung call would eventually block every other user of `trio.to_thread`.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from dataclasses import dataclass

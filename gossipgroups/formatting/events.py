@@ -1,7 +1,5 @@
 """Formats events as text, escaping the names that peers chose."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from gossipgroups.formatting.rows import Fields, plain

@@ -4,8 +4,6 @@ Headings wrap, and long cells take two lines if that helps. A table that is stil
 further blocks, each of which repeats the columns that identify a row.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterator, Sequence

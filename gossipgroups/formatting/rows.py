@@ -4,8 +4,6 @@ Shared by the command line, the admin socket and the web application. Later rele
 not remove any.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping
 from typing import Any

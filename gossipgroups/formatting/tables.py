@@ -1,7 +1,5 @@
 """Immutable tables that render to a terminal, Markdown or HTML."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from dataclasses import dataclass

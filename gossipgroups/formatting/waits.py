@@ -3,8 +3,6 @@
 Names are quoted with their unprintable characters escaped. Local queries import this, so it imports little.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from gossipgroups.errors import MAX_NAMES_SHOWN, name_list

@@ -1,7 +1,5 @@
 """Upper bound on the time for a cluster to stabilise."""
 
-from __future__ import annotations
-
 from math import log, log10
 
 from gossipgroups.config import Config

@@ -1,7 +1,5 @@
 """Cumulative distribution functions (CDFs) of time, sampled on a uniform grid."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import pairwise

@@ -5,8 +5,6 @@ every gossip interval, and pull missing changes from peers. This is a mean-field
 random choices, it gives every node the average number of datagrams.
 """
 
-from __future__ import annotations
-
 from math import ceil, exp, log1p
 
 from gossipgroups.config import Config

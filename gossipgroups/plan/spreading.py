@@ -5,8 +5,6 @@ then reports to its parent. The root broadcasts the result down the tree. A lost
 after a timeout.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

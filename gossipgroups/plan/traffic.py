@@ -3,8 +3,6 @@
 Sizes come from real encoded messages and include IPv4 and UDP headers. Lost datagrams count as sent.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from math import ceil, exp

@@ -4,8 +4,6 @@ A jump of a mocked clock would strand every timer, and its date would reach othe
 Mockers replace functions wherever a module refers to them, but not inside a `partial`.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Keeps a bug in an optional component from terminating membership."""
 
-from __future__ import annotations
-
 from types import TracebackType
 
 from gossipgroups.process.logs import is_worth_logging, logger

@@ -1,7 +1,5 @@
 """Thread-safe futures."""
 
-from __future__ import annotations
-
 import threading
 from collections import OrderedDict
 from collections.abc import Callable

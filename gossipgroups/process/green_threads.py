@@ -7,8 +7,6 @@ Green locks are unsafe across native threads. The two sides therefore share only
 held across a green switch, and a native thread reaches green ones only through their `Hub`.
 """
 
-from __future__ import annotations
-
 import builtins
 import os
 import sys

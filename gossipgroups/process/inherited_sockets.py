@@ -3,8 +3,6 @@
 They would otherwise hide the node's death from its peers, and keep its ports in use.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 from contextvars import ContextVar

@@ -4,8 +4,6 @@ Otherwise a module is loaded by whichever thread first uses it, however late. Th
 out of descriptors, or whose installation a deployment has replaced, and the coordinator would stop.
 """
 
-from __future__ import annotations
-
 import sys
 import types
 from contextlib import suppress

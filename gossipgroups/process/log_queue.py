@@ -1,7 +1,5 @@
 """Hands the gossip thread's log records to another thread, because the application's handlers may block."""
 
-from __future__ import annotations
-
 import traceback
 from collections import deque
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 JSON formatters can therefore emit the values without parsing. docs/monitoring.md lists the fields.
 """
 
-from __future__ import annotations
-
 import logging
 import sys
 import time

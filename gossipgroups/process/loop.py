@@ -4,8 +4,6 @@ In each round, every ready node runs one turn, so a flooded node delays the othe
 Sockets stay registered with the selector between rounds.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import threading

@@ -1,7 +1,5 @@
 """Finds the frames in which the application's coroutines and threads are waiting."""
 
-from __future__ import annotations
-
 import gc
 import sys
 from collections.abc import Callable, Iterable, Iterator

@@ -5,8 +5,6 @@ first coordinator and exits with the last. It is a daemon, so a coordinator that
 keep the process alive. If it cannot start, the waiting coordinators fail and the next one retries.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import threading

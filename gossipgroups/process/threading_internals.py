@@ -1,7 +1,5 @@
 """Observes the death of one thread, for which `threading` offers only a process-wide hook."""
 
-from __future__ import annotations
-
 import sys
 import threading
 from collections.abc import Callable

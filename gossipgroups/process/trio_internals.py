@@ -3,8 +3,6 @@
 The other uses are in `testing`, and rely on `check_simulation_support`.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from functools import cache

@@ -1,7 +1,5 @@
 """Bounded exponential backoff."""
 
-from __future__ import annotations
-
 from math import log
 
 

@@ -7,8 +7,6 @@ instead of raising false suspicions.
 *Node time* is the reading of this clock. *Caller time* is the time that the caller passes in.
 """
 
-from __future__ import annotations
-
 from math import ceil, inf, nan, nextafter
 
 COALESCING_THRESHOLD = 2.5

@@ -1,7 +1,5 @@
 """The names of cordons. A cordon is an empty, hidden group, and so lasts for as long as any node runs."""
 
-from __future__ import annotations
-
 from gossipgroups.protocol.ids import CLAIM_GROUPS
 from gossipgroups.protocol.registers import NodeRegister
 

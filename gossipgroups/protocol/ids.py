@@ -4,8 +4,6 @@ A name is a `str` inside the program, and UTF-8 (with surrogateescape) in datagr
 address has exactly one packed form, so equal addresses have equal bytes.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from functools import lru_cache
 from typing import NamedTuple, NewType, Protocol

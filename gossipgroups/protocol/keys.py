@@ -9,8 +9,6 @@ A key ring is never empty, and its key ids are unique. The first (primary) key i
 The pseudo-key `PLAIN` represents unencrypted traffic, so enabling encryption is an ordinary key rotation.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import re

@@ -4,8 +4,6 @@ The C extension holds the GIL while packing, so threads can share one instance. 
 be interrupted, so it needs a new packer for each call.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgpack

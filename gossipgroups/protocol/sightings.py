@@ -1,7 +1,5 @@
 """A node's direct observations of its peers. They serve diagnostics, and a few of the protocol's timers."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from gossipgroups.protocol.ids import NodeId

@@ -6,8 +6,6 @@ depth in hops. Aggregating and then broadcasting takes twice as many datagrams. 
 both directions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import lru_cache
 

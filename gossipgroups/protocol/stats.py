@@ -1,7 +1,5 @@
 """Per-node counters for traffic, drops and protocol events."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import Counter
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ extended with `left`). Returning to a lower status requires a higher incarnation
 can issue.
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 
 

@@ -1,7 +1,5 @@
 """A token bucket rate limiter, which allows at most `burst + rate * t` tokens in any t seconds."""
 
-from __future__ import annotations
-
 from math import inf, nextafter
 
 _ROUNDING = 1e-6

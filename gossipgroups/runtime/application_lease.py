@@ -4,8 +4,6 @@ An expired lease restarts at the next renewal. Time spent paused counts towards 
 application did no work during the pause.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import trio

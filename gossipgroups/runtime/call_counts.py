@@ -1,7 +1,5 @@
 """Counts the calls that a coordinator's transports and `Clients` make to members, for those who watch it."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Collection
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Tells `gossipgroups cordon` that this node knows of its cordon, and how many calls it has yet to finish."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from math import inf
 

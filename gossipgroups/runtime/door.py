@@ -7,8 +7,6 @@ On a listed host, the door makes the node a seed from its start. Elsewhere the n
 joined, because the host may be listed at any time, and a DNS cache can hide that from the node itself.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from ipaddress import ip_address

@@ -4,8 +4,6 @@ Events alone would mislead. They report the state that a starting node downloads
 and none reports that a suspect has recovered.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from math import inf

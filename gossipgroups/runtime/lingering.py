@@ -5,8 +5,6 @@ unfinished runs *lingers*: it leaves only its groups, and its handle closes as a
 sockets, its directory entry and the claims of those runs, and leaves the cluster when they have ended.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from errno import EADDRINUSE
 from functools import partial

@@ -5,8 +5,6 @@ record in a hidden group, and so changes no capability and triggers no watch. It
 so the jobs of every release ignore it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from gossipgroups.process.logs import logger

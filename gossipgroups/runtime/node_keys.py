@@ -1,7 +1,5 @@
 """The keys that a running node accepts, as the application's threads see them."""
 
-from __future__ import annotations
-
 from math import inf
 
 from gossipgroups.process.clocks import monotonic

@@ -6,8 +6,6 @@ still update or end it. This runs in the gossip loop, where expiry, renewal and 
 order.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial

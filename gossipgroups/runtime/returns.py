@@ -7,8 +7,6 @@ that wait. Only losses that came together count, or machines that are replaced o
 majority. Times are in seconds.
 """
 
-from __future__ import annotations
-
 from math import inf
 
 from gossipgroups.config import Config

@@ -1,7 +1,5 @@
 """Keeps the addresses of a running node's seeds current."""
 
-from __future__ import annotations
-
 import trio
 
 from gossipgroups.discovery.seeds import NamedSeeds, Seeds

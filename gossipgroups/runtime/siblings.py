@@ -4,8 +4,6 @@ The door (`door.py`) is not enough: its holder may be frozen, and a busy owner o
 after all of its peers have stopped. A founder must have met each sibling (`protocol/quorum/founding.py`).
 """
 
-from __future__ import annotations
-
 import trio
 
 from gossipgroups.discovery.doors import door_port

@@ -1,7 +1,5 @@
 """The warnings and errors with which a start explains why it waits or fails."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from itertools import count
 

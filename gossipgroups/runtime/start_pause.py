@@ -3,8 +3,6 @@
 A server's worker would otherwise live on without a coordinator, or take its whole server down.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 

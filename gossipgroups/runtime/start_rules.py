@@ -24,8 +24,6 @@ An open coordinator may not have met the running workers yet. Only its jobs wait
 (`protocol/quorum/founding.py`).
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 from math import inf

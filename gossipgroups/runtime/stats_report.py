@@ -1,7 +1,5 @@
 """The result of `stats()`, which the local socket serves too."""
 
-from __future__ import annotations
-
 from collections import Counter
 from itertools import accumulate
 from typing import Any

@@ -1,7 +1,5 @@
 """Publishes how some of a node's work is going, in a record that is no claim, and that older jobs ignore."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from math import inf
 

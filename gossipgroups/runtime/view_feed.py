@@ -1,7 +1,5 @@
 """Publishes the latest reported view of each group that the application follows."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import NamedTuple
 from weakref import WeakValueDictionary

@@ -1,7 +1,5 @@
 """Reads settings from the `GOSSIPGROUPS_*` variables, and finds the variables whose names are wrong."""
 
-from __future__ import annotations
-
 import os
 import re
 import socket

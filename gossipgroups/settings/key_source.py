@@ -4,8 +4,6 @@ Command lines and URLs are visible to other users, so they may only refer to key
 Errors identify the file or variable, and never reveal its contents.
 """
 
-from __future__ import annotations
-
 __lazy_modules__ = ["tempfile"]  # only to write a file, which the gossip thread never does
 
 import errno

@@ -4,8 +4,6 @@ Ignoring or misreading one of these opens the cluster, splits it, or merges it w
 symptom. No message has the value of an unknown setting, which may be secret.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

@@ -4,8 +4,6 @@ URLs, arguments, flags and environment variables all use these functions, so the
 Each takes text or an already typed value, and raises `InvalidValue`. Messages never reveal a cluster key.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterable, Mapping
@@ -16,8 +14,8 @@ from gossipgroups.config import BOOLEANS, MAY_BE_UNLIMITED, PRESETS, RATES_AND_F
 from gossipgroups.errors import InvalidValue, shortened
 from gossipgroups.protocol.keys import looks_like_key
 
-CONFIG_FIELDS = {field.name: str(field.type) for field in fields(Config)}
-"""The type name of each `Config` field."""
+CONFIG_FIELDS = {field.name: field.type for field in fields(Config)}
+"""The type of each `Config` field."""
 HIDDEN = "<hidden: looks like a literal key>"
 """Stands in for a secret in messages."""
 MAX_DURATION_LENGTH = 100
@@ -133,7 +131,7 @@ def apply_overrides(config: Config, overrides: Mapping[str, object]) -> Config:
 
 def is_duration(name: str) -> bool:
     """Return whether a `Config` field is a number of seconds."""
-    return CONFIG_FIELDS[name] != "int" and name not in RATES_AND_FACTORS
+    return CONFIG_FIELDS[name] is not int and name not in RATES_AND_FACTORS
 
 
 def format_field(value: float | None, unit: str = "") -> str:
@@ -145,7 +143,7 @@ def _parse_field(name: str, value: object) -> float:
     if name not in CONFIG_FIELDS:
         hint = suggestion(name, CONFIG_FIELDS) or f"; its fields are {', '.join(CONFIG_FIELDS)}"
         raise InvalidValue(f"Config has no field {quoted(name)}{hint}")
-    what, is_integer = f"Config.{name}", CONFIG_FIELDS[name] == "int"
+    what, is_integer = f"Config.{name}", CONFIG_FIELDS[name] is int
     if name in MAY_BE_UNLIMITED:
         return _parse_limit(value, what)
     if is_duration(name):

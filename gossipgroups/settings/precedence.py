@@ -3,8 +3,6 @@
 Arguments win over the URL, the URL over the environment, and that over the defaults, setting by setting.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection, Mapping
 from types import MappingProxyType

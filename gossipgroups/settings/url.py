@@ -5,8 +5,6 @@ Errors state the invalid part, its value and the expected form. Values round-tri
 parsing. No names are resolved here.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Callable, Iterable, Mapping

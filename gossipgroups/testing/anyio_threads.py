@@ -5,8 +5,6 @@ workers wait with a timeout. That looks like a timer in real time, and a worker 
 Releases of anyio without that pool need nothing. If its names change, the simulation warns of the workers.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from functools import cache, wraps

@@ -1,7 +1,5 @@
 """Infers whether a program needs trio, asyncio or threads."""
 
-from __future__ import annotations
-
 import inspect
 from contextlib import suppress
 from functools import partial

@@ -3,8 +3,6 @@
 time-machine cannot do this: it leaves `time.monotonic` alone, and changes the date for every thread.
 """
 
-from __future__ import annotations
-
 import datetime
 import threading
 import time

@@ -1,7 +1,5 @@
 """Runs a program on every host of a simulated network and applies the steps of a schedule."""
 
-from __future__ import annotations
-
 import inspect
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator

@@ -4,8 +4,6 @@ The hosts' kernels manage the connections, so they stay open while a process is 
 retransmitted. A process uses the same port number for TCP and UDP.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from gossipgroups.protocol.ids import Address

@@ -1,7 +1,5 @@
 """Seedless discovery on a simulated network."""
 
-from __future__ import annotations
-
 import trio
 
 from gossipgroups.protocol.ids import Address

@@ -5,8 +5,6 @@ removed, in halves, then quarters and so on. A removal leaves the other steps at
 failure often depends on the phase of the program's timers. The waits are shortened afterwards.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial

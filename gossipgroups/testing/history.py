@@ -1,7 +1,5 @@
 """What happened in a simulated run. Times are virtual seconds since the programs were first started."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Literal, NamedTuple

@@ -1,7 +1,5 @@
 """The names and addresses of a simulated network's hosts."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable

@@ -9,8 +9,6 @@ So do the guards of real sockets.
 The threads of an async program also get its clock, and the simulation waits for them.
 """
 
-from __future__ import annotations
-
 import queue
 import threading
 from collections.abc import Callable, Iterator

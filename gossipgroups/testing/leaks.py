@@ -5,8 +5,6 @@ The run's objects are therefore kept in the young generations, which `references
 every simulation.
 """
 
-from __future__ import annotations
-
 import gc
 import warnings
 import weakref

@@ -1,7 +1,5 @@
 """The per-user sockets of simulated hosts, through which a start finds a node that shares no key with it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 

@@ -3,8 +3,6 @@
 A wrapper that another library has wrapped in turn stays, so it must be harmless outside a simulation.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager

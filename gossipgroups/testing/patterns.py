@@ -1,7 +1,5 @@
 """Everyday combinations of faults, which independent draws would rarely produce, and the delays of steps."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from random import Random
 

@@ -1,7 +1,5 @@
 """A simulated process: one run of a program, with the equivalents of SIGKILL, SIGSTOP and SIGCONT."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import threading

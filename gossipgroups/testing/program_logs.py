@@ -1,7 +1,5 @@
 """Copies a program's warnings to the history, where they have a host and a time. A dead one logs nothing."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from contextlib import suppress

@@ -4,8 +4,6 @@ Faults do not affect such a socket, and a program that retries its calls hides e
 pass without having tested anything, so the reports bypass the program.
 """
 
-from __future__ import annotations
-
 import errno
 import inspect
 import os

@@ -4,8 +4,6 @@ These threads, such as aiosqlite's, are not simulated. After each step of a prog
 Linux reports all of them asleep. Their work therefore takes no virtual time, and ends in a repeatable order.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import threading

@@ -4,8 +4,6 @@ The loss of half of the hosts stops jobs for good. Without an operator, no progr
 run again after every schedule of faults. A takeover that needs no operator takes as long as in production.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from gossipgroups.runtime.calls import Forget

@@ -1,7 +1,5 @@
 """Replaces functions wherever other code has saved a reference to them."""
 
-from __future__ import annotations
-
 import gc
 import sys
 from collections.abc import Callable, Collection, Iterator, Mapping

@@ -3,8 +3,6 @@
 The request and the reply each travel like one segment of an established TCP connection.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import inspect

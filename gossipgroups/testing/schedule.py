@@ -3,8 +3,6 @@
 `gossipgroups.testing.strategies` generates them with hypothesis.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

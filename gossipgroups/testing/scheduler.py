@@ -5,8 +5,6 @@ this module must not need them. The instruments slow down all tasks, so they are
 process is paused or being killed.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

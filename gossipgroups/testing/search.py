@@ -6,8 +6,6 @@ with a different hypothesis seed. Two thirds of the cases use only short schedul
 The exit status is 0 only if schedules were played and none failed.
 """
 
-from __future__ import annotations
-
 import math
 import sys
 import threading

@@ -4,8 +4,6 @@ Playing a schedule changes process-wide state, so the test never runs in the cal
 these functions safe to call from several threads, as a Dask worker does.
 """
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 import re

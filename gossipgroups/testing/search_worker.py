@@ -3,8 +3,6 @@
 It controls hypothesis only through public interfaces: a settings profile, `seed` and `inner_test`.
 """
 
-from __future__ import annotations
-
 import faulthandler
 import functools
 import inspect

@@ -23,8 +23,6 @@ The choices come from `st.randoms`, which shrinks like any strategy but has no p
 example that has parts with several near copies, so that a search would try few different schedules.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 from functools import partial

@@ -1,7 +1,5 @@
 """Gives each async program its own SIGINT and SIGTERM, because the real ones belong to the test."""
 
-from __future__ import annotations
-
 import inspect
 import os
 import signal

@@ -5,8 +5,6 @@ tests are therefore reproducible even though trio schedules tasks randomly. As i
 buffers are bounded and closed ports produce ICMP errors.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import random

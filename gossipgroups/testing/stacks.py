@@ -1,7 +1,5 @@
 """Shows where the tasks and threads of a simulated program are waiting."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from traceback import StackSummary, walk_stack

@@ -4,8 +4,6 @@ The `repr` of a step is valid Python. An inapplicable step, such as crashing a h
 Any subsequence of a schedule is therefore valid, which makes shrinking possible.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import MISSING, dataclass, fields, replace
 

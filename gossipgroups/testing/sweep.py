@@ -5,8 +5,6 @@ keeps memory bounded. The first failure aborts the sweep with an error that name
 cases are discarded.
 """
 
-from __future__ import annotations
-
 import functools
 import multiprocessing
 import os

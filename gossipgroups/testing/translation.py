@@ -5,8 +5,6 @@ peer can reply until the mapping expires. Published ports accept traffic from an
 come from a published port; other outgoing traffic uses an ephemeral one.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass

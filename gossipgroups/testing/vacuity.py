@@ -4,8 +4,6 @@ Faults can keep a sound program from working, for example by crashing its only s
 A run therefore proves a defect only if the symptom was there before the first step, and never went away.
 """
 
-from __future__ import annotations
-
 import os
 from collections import Counter
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ Tasks, futures, timers, locks, queues and timeouts work as usual. I/O methods ra
 because the operating system runs in real time. `streams.internals.SocketLoop` adds simulated TCP.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import signal

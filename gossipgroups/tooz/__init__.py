@@ -4,8 +4,6 @@ It adapts calls, results and errors between tooz and a `BlockingCoordinator`, an
 election.
 """
 
-from __future__ import annotations
-
 from gossipgroups.extras import requiring_extra
 
 with requiring_extra(__name__, "tooz"):

@@ -9,8 +9,6 @@ has expired, or if two candidates join concurrently. Use a leader only to avoid 
 protect data.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress

@@ -5,8 +5,6 @@ An error that quotes a URL hides everything from the first place where a passwor
 rejected without being quoted.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from functools import partial

@@ -6,8 +6,6 @@ enters the hash ring. This one watches first, and tolerates seeing a member twic
 It leaves out hosted members, because they have no partitioner, so nobody would do their share of the work.
 """
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 from typing import Any
 

@@ -3,8 +3,6 @@
 An operation's error is raised by `.get()`, as a tooz exception chained to the original one.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """What a starting node can learn about the other nodes on its host."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from typing import NamedTuple, Protocol

@@ -3,8 +3,6 @@
 It runs when the socket is readable or the node's deadline expires. An error terminates only that node.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from math import inf
 

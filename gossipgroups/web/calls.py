@@ -1,7 +1,5 @@
 """The live page's rows for the calls that this process makes."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from itertools import islice

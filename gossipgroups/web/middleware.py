@@ -1,7 +1,5 @@
 """ASGI middleware: error containment, and the limits on who may read the page and the metrics."""
 
-from __future__ import annotations
-
 from ipaddress import ip_address
 from urllib.parse import urlsplit
 

@@ -3,8 +3,6 @@
 Reads are thread-safe, so requests never block the coordinator and the server can use its own event loop.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from gossipgroups.api.base import CoordinatorBase

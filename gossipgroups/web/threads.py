@@ -1,7 +1,5 @@
 """Runs the web application's slow work in threads that the host's handlers cannot use up."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import anyio

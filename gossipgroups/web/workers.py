@@ -4,8 +4,6 @@ Each worker keeps series of its own. A sum would fall whenever a worker exits, w
 restart. No statistics are stored between scrapes, so a worker's series end with it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import cache

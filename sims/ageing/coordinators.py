@@ -1,7 +1,5 @@
 """Plays a past with whole coordinators. The scorecard also imports this with release 0.7.0."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

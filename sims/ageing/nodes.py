@@ -1,7 +1,5 @@
 """Plays a past with the engine's nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from gossipgroups.protocol.groups.rules import Delete, Join, Leave

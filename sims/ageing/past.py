@@ -8,8 +8,6 @@ The run's own nodes, the *residents*, live through the past, while *visitors* co
 4. Visitors are lost, each at its own address. The forgetful residents forget them during the run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from math import ceil

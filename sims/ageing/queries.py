@@ -3,8 +3,6 @@
 - **query**: each gets the state within the commands' default timeout.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from itertools import count

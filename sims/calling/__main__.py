@@ -1,7 +1,5 @@
 """The command `python -m sims.calling`."""
 
-from __future__ import annotations
-
 import shutil
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Counts the requests that fail by each route. Both routes meet the same faults, in the same members."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager

@@ -1,7 +1,5 @@
 """Members with a host each, and one more host with HAProxy and the caller, whose requests are recorded."""
 
-from __future__ import annotations
-
 import subprocess
 import tempfile
 from collections.abc import AsyncIterator, Callable

@@ -1,7 +1,5 @@
 """HAProxy's configuration, tuned to lose few requests without sending a POST twice."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from collections.abc import Mapping

@@ -3,8 +3,6 @@
 A call takes `CALL_SECONDS`, and its reply is the member's name. Each line of standard input sets a `Mode`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import random

@@ -4,8 +4,6 @@ It prints a line of JSON when a request starts, and another when it ends. Its no
 its arguments are that node's address and the number of requests a second.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

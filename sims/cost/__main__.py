@@ -3,8 +3,6 @@
 Each result is the median of several runs, interleaved across cluster sizes and encryption settings.
 """
 
-from __future__ import annotations
-
 import os
 from statistics import median
 

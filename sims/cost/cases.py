@@ -3,8 +3,6 @@
 Each case also asserts that the node replies or forwards as it would in a real cluster.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import islice
 

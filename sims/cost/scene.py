@@ -5,8 +5,6 @@ sends no probes unless a case advances time. CPU time covers complete turns: rec
 events and outcomes.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable, Sequence
 

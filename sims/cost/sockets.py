@@ -4,8 +4,6 @@ The node uses the library's socket in a loop like that of the gossip thread. Onl
 system CPU time is counted. Peers send the next burst once they have all received their acks.
 """
 
-from __future__ import annotations
-
 import multiprocessing
 import socket
 import time

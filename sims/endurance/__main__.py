@@ -4,8 +4,6 @@ Runs the named fault conditions, or all of them. Exits with status 1 if an excep
 traffic or the log rate grows, or if recovery is slow.
 """
 
-from __future__ import annotations
-
 import sys
 
 import click

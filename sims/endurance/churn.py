@@ -5,8 +5,6 @@ other applications join and leave that group, the worker ends, and the group is 
 so the others accumulate uptime. Cycles have a fixed length, so that all parts of a run are comparable.
 """
 
-from __future__ import annotations
-
 from ipaddress import IPv4Address
 from itertools import count
 

@@ -1,7 +1,5 @@
 """A small cluster of applications, each with a real coordinator, on a simulated network."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Persistent faults, as context managers that start the cluster, inject a fault, and clear it on exit."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 

@@ -1,7 +1,5 @@
 """Runs one fault condition in virtual time and records memory, traffic, logs and recovery."""
 
-from __future__ import annotations
-
 import logging
 import traceback
 from collections import Counter

@@ -1,7 +1,5 @@
 """Pass criteria: resource use must not grow during a long fault, and recovery must not slow down."""
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ A process sleeps until its own clock reaches its deadline. `when` converts that 
 rounding up so that the process never wakes early.
 """
 
-from __future__ import annotations
-
 from math import inf, nextafter
 
 

@@ -1,7 +1,5 @@
 """A simulated process: its node, receive buffer, clock and CPU share."""
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass, field
 

@@ -4,8 +4,6 @@ Calls run in time order, with ties broken first in, first out. Virtual time is m
 during a call.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from heapq import heapify, heappop, heappush
 from typing import Any

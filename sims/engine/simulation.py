@@ -8,8 +8,6 @@ node's timers and sends the output. It then sleeps until the next deadline or da
 time (`Cost`), which delays the next one.
 """
 
-from __future__ import annotations
-
 import random
 import struct
 from collections import Counter

@@ -5,8 +5,6 @@
 14.000000  10.0.0.2:1000   crash
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import fields
 from typing import TextIO

@@ -3,8 +3,6 @@
 `python -m sims.experiments` runs several, or all.
 """
 
-from __future__ import annotations
-
 from importlib import import_module
 from typing import TYPE_CHECKING
 

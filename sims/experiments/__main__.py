@@ -1,7 +1,5 @@
 """`python -m sims.experiments [NAMES]`: runs the named experiments in sequence, or all of them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

@@ -4,8 +4,6 @@ Both variants request the same changes on the same nodes at the same times. Late
 request, so it includes any deferral.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ All rules are evaluated on the same runs. A change's cost is the traffic in the 
 traffic in an equal window before it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from statistics import mean, median

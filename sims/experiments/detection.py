@@ -5,8 +5,6 @@ Stalling nodes are excluded as observers, because the stalls delay their reports
 is running; it counts once per node and incarnation, however many peers accept it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass
 from math import nan

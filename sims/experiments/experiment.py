@@ -7,8 +7,6 @@ Identical rows produce identical files.
 `run.json` is written last. A folder without it contains an interrupted run and a journal of completed cases.
 """
 
-from __future__ import annotations
-
 import csv
 import json
 import platform

@@ -4,8 +4,6 @@ Alternately, a new member joins on a random node and the oldest member leaves. E
 request until the last node's event, so that the time includes any batching.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass

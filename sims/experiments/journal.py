@@ -4,8 +4,6 @@ The file has a header line followed by one line per case, each flushed to disk b
 reused only with the same commit, command and interpreter. A truncated last line is discarded.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import time

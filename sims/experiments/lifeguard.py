@@ -3,8 +3,6 @@
 All configurations run the same cases: the same members stall at the same times on the same network.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

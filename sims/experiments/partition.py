@@ -4,8 +4,6 @@ A run is determined by its seed. No node crashes, so a failure reported after he
 the observer had already declared that node dead.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from itertools import pairwise

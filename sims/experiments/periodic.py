@@ -4,8 +4,6 @@ Three replicas do work of 2 s once a minute. Each case has one event, which hits
 of a condition begin at evenly spread seconds of the minute, so that one of them falls into a run.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence

@@ -5,8 +5,6 @@ then again while nodes crash sequentially at random times and are replaced. Rati
 measurement. With few samples, p99 equals the maximum.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass, field, replace
 from typing import TYPE_CHECKING

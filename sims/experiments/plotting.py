@@ -1,7 +1,5 @@
 """What all plots share: a title that states the result, and one legend, below the panels."""
 
-from __future__ import annotations
-
 from textwrap import fill
 from typing import TYPE_CHECKING
 

@@ -7,8 +7,6 @@ Coordinators use the public API on a simulated network. One of them, the worker,
 restarted with the same address and member id.
 """
 
-from __future__ import annotations
-
 import gc
 import time
 from collections.abc import Sequence

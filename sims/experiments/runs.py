@@ -3,8 +3,6 @@
 This is for experiments in which a run yields one figure per condition. The others tabulate many samples.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from statistics import median

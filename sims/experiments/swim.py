@@ -3,8 +3,6 @@
 Each part of the paper's evaluation is one kind of case. Every row has the columns `measure` and `value`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from math import ceil, e

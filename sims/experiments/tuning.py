@@ -4,8 +4,6 @@ Each cluster uses the `lan` preset with one field varied over values that includ
 is unresponsive until it resumes, as in a long garbage collection.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from typing import TYPE_CHECKING

@@ -4,8 +4,6 @@ Each node has a member in one group that updates its capabilities at a fixed rat
 and leave sequentially.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from statistics import median

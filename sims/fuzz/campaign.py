@@ -3,8 +3,6 @@
 A batch's result depends only on its `Case`, so batches can run in parallel.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from sims.fuzz.makers import KINDS

@@ -3,8 +3,6 @@
 `makers.damaged` mutates them. The seed is fixed, so the corpus changes only when the protocol does.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from functools import lru_cache

@@ -4,8 +4,6 @@ atheris generates the inputs and `target.py` checks them. On a violation, atheri
 the file name; `python -m sims.fuzz.guided FILE` reproduces it.
 """
 
-from __future__ import annotations
-
 import importlib
 import random
 import sys

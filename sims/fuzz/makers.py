@@ -4,8 +4,6 @@
 the target node.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Imports the library of a commit beside the checkout's, so that both can run in one simulation."""
 
-from __future__ import annotations
-
 import atexit
 import re
 import shutil

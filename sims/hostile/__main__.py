@@ -3,8 +3,6 @@
 Exits with status 0 only if no attack violated a limit.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys

@@ -5,8 +5,6 @@ sent from it, or any bytes if the cluster is encrypted. Each node must reject ev
 during floods, when the kernel may drop some.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections import Counter

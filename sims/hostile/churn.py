@@ -4,8 +4,6 @@ Each change reaches every node before the next starts, so any missing or unexpec
 to the attack.
 """
 
-from __future__ import annotations
-
 import random
 import time
 from collections.abc import AsyncIterator

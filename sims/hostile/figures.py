@@ -4,8 +4,6 @@ An unavailable measurement is `None`, never 0. `sound` is false if a check faile
 callback was missed.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from sims.measures.quantile import quantile

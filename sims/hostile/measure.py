@@ -4,8 +4,6 @@ A baseline is measured first without attacks. The results describe each violated
 cannot run on this machine as skipped.
 """
 
-from __future__ import annotations
-
 import os
 import tempfile
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence

@@ -1,7 +1,5 @@
 """The options of `python -m sims.hostile`. They are checked before any process starts."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections.abc import Sequence

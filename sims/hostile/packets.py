@@ -4,8 +4,6 @@ The attacker knows only the cluster name and publicly disclosed node ids. Agains
 sends plaintext or uses a wrong key, sometimes labelled with the correct key id.
 """
 
-from __future__ import annotations
-
 import os
 import random
 from collections.abc import Sequence

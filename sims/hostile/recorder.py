@@ -1,7 +1,5 @@
 """Records cluster traffic and the node id at each address."""
 
-from __future__ import annotations
-
 import socket
 from collections import deque
 from collections.abc import AsyncIterator, Callable

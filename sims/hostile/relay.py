@@ -3,8 +3,6 @@
 It forwards each datagram exactly once, unchanged.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import AsyncIterator
 from contextlib import ExitStack, asynccontextmanager, suppress

@@ -4,8 +4,6 @@ A node must not accept a datagram twice or reply to a replay with anything but a
 replay of a datagram that it originally rejected, because the original had no effect.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections import Counter

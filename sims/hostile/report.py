@@ -1,7 +1,5 @@
 """Formats results as a table of rounded values or as JSON at full precision."""
 
-from __future__ import annotations
-
 import dataclasses
 import os
 import platform

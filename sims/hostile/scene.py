@@ -4,8 +4,6 @@ Counts traffic per source and per node. The cluster runs in network namespaces i
 otherwise on loopback, without source spoofing.
 """
 
-from __future__ import annotations
-
 import random
 import socket
 from collections import Counter

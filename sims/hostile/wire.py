@@ -1,7 +1,5 @@
 """The attacker's sockets: namespaced, raw and packet capture."""
 
-from __future__ import annotations
-
 import socket
 import struct
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The command `python -m sims.interfaces`."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 

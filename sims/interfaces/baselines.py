@@ -1,7 +1,5 @@
 """Starts the other systems on loopback, each with its own encryption."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

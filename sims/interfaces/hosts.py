@@ -3,8 +3,6 @@
 Every node takes its key from `GOSSIPGROUPS_KEYS`, which `section.py` sets.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Iterator

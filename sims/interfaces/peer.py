@@ -1,7 +1,5 @@
 """The other processes of a section. Each runs the methods of `Services` on request."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

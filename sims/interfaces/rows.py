@@ -1,7 +1,5 @@
 """One comparison with its samples, and the table of a section."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from statistics import median, quantiles

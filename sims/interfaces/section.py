@@ -1,7 +1,5 @@
 """Runs one section in a process of its own, so that no section inherits another's heap, threads or nodes."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """The program of a `Peer`: the members, servers and echoes that the sections measure against."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """Times operations and programs in alternating rounds, so that a change in load affects all of them."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import time

@@ -6,8 +6,6 @@
 - A node with a different protocol version gets no reply.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 
 from gossipgroups.protocol.ids import WILDCARD_ID, Address

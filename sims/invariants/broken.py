@@ -1,7 +1,5 @@
 """The exception raised by all invariant checks."""
 
-from __future__ import annotations
-
 
 class Broken(AssertionError):
     """An invariant violation. Violations with the same one-word `invariant` name count as the same bug."""

@@ -1,7 +1,5 @@
 """Checks that nodes respect their rate limits, by metering their usage independently."""
 
-from __future__ import annotations
-
 from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.token_bucket import TokenBucket
 from sims.invariants.broken import Broken

@@ -18,8 +18,6 @@ are ignored, and agreement is no longer required for that group.
 Views are compared by the hashes from `holdings.py`, not by the library's digests.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable
 

@@ -24,8 +24,6 @@ Either result is acceptable in these cases:
 - Peers accepted datagrams from a clone of the node, which still has members that have since left.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@
 - **deadline**: no report waits for the convergence deadline, unless a link is thin.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from math import inf

@@ -6,8 +6,6 @@ its membership records, which is independent of the library's digests.
 Once any node accepts a clone's datagrams, the clone's history counts as the original's.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable
 from functools import lru_cache

@@ -10,8 +10,6 @@ In a quiescent cluster:
 - No operation is pending.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from gossipgroups.protocol.node import Node

@@ -12,8 +12,6 @@ A call is identified by its value. A request does not name its member, so the me
 together.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass, field

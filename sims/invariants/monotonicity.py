@@ -10,8 +10,6 @@ The second rule lapses once any node garbage-collects the record, because its ow
 and clock. All nodes must still pick the same winner, which `liveness.py` checks.
 """
 
-from __future__ import annotations
-
 from gossipgroups.protocol.registers import GroupRegister, MembershipRegister, Register
 from sims.engine import Process
 from sims.invariants.broken import Broken

@@ -7,8 +7,6 @@
 - `Settle` completes only after events have been emitted for the state at the time of the call.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 

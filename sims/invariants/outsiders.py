@@ -8,8 +8,6 @@
 Their state and events are ignored, but all invariants must still hold for the other nodes.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 from gossipgroups.protocol.ids import Address

@@ -10,8 +10,6 @@
 Datagrams are identified by their bytes. The sender and sequence number come from the header.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 
 from gossipgroups.errors import BadPacket

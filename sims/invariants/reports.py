@@ -7,8 +7,6 @@
 - **sum**: after each batch, replaying all events so far reproduces the node's state.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 

@@ -5,8 +5,6 @@
   only change completes as converged.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from math import inf
 

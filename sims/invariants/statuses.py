@@ -7,8 +7,6 @@
   also reached that incarnation.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 
 from gossipgroups.protocol.ids import Address, NodeId

@@ -4,8 +4,6 @@ A member is in a group if its record has capabilities and the group's current ep
 group exists (has an odd epoch). Only groups that a change may have affected are checked.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from sims.engine import Process

@@ -1,7 +1,5 @@
 """Plays one case of the searches for job bugs. After `from sims.jobs import *`, a printed case replays."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from gossipgroups import Majority

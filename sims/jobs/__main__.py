@@ -4,8 +4,6 @@ Prints each violation with its schedule, and then the worst use of each bound. E
 violation. Without COUNT, the search takes about a minute on two cores.
 """
 
-from __future__ import annotations
-
 import sys
 from collections import Counter
 from contextlib import closing

@@ -1,7 +1,5 @@
 """The result of a measure, and the arithmetic on intervals that the measures share."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from math import inf
 from typing import NamedTuple

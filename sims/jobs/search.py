@@ -1,7 +1,5 @@
 """Tries one seed of a search, in a form that a worker process can return."""
 
-from __future__ import annotations
-
 import faulthandler
 import logging
 import sys

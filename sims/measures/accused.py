@@ -4,8 +4,6 @@ An accusation counts once per node and incarnation, however many peers accept it
 after it refutes by incrementing its incarnation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from gossipgroups.events import Event, NodeFailed, NodeSuspected

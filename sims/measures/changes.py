@@ -4,8 +4,6 @@ A node has reported a change once it stores it and has no pending events for the
 from the application's request, so it includes any deliberate delay before submission.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from math import inf

@@ -4,8 +4,6 @@
 suspicions, all replicas are equal and all events have been delivered.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 
 from gossipgroups.protocol.groups.rules import Join

@@ -1,7 +1,5 @@
 """Measures the time until a given set of observers reports a crashed member as having left."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -3,8 +3,6 @@
 Datagrams are counted when sent, including IPv4 and UDP headers, even if they are lost.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from gossipgroups.protocol.ids import Address

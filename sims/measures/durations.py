@@ -1,7 +1,5 @@
 """Times operations from their acceptance to their completion."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from gossipgroups.events import Event

@@ -1,7 +1,5 @@
 """Measures when a node is first pinged after a fault."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from gossipgroups.protocol.ids import Address

@@ -1,7 +1,5 @@
 """Counts the reported joins of members that have stopped."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 
 from gossipgroups.events import Event, MemberJoinedGroup

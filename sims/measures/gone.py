@@ -3,8 +3,6 @@
 Accumulating thousands of tombstones would take hours, so experiments inject them into running coordinators.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from ipaddress import IPv4Address
 from random import Random

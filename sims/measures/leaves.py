@@ -3,8 +3,6 @@
 Only the first `MemberLeftGroup` about a member counts at each process, since the start or the last `restart`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from gossipgroups.events import Event, MemberLeftGroup

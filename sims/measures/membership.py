@@ -4,8 +4,6 @@ A node is included once its startup has finished: it has joined, or it has no se
 A live set has converged when all its nodes are known to share it.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 Objects that nodes share are counted once for each node, as if each ran in a separate process.
 """
 
-from __future__ import annotations
-
 import gc
 import sys
 from types import BuiltinFunctionType, FunctionType, ModuleType

@@ -1,7 +1,5 @@
 """The quantile that all experiments and benchmarks report."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 

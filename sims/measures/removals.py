@@ -4,8 +4,6 @@ A removal is one node (the observer) declaring another (the subject) dead. `betw
 for example to select the reports of healthy nodes about faulty ones.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Helpers for reading and grouping result rows."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from gossipgroups.formatting.tables import Cell

@@ -5,8 +5,6 @@ that the node considers alive still lacks it. All rules are evaluated on the sam
 simpler ones, because gossip continues until every node has the change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from math import log2

@@ -4,8 +4,6 @@ Sizes include IPv4 and UDP headers. Datagrams count as sent on departure and, un
 arrival. Rates cover the whole seconds during which a process runs.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Collection, Sequence
 from typing import NamedTuple

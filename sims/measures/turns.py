@@ -1,7 +1,5 @@
 """Counts turns, which dominate the CPU time of a change when each node has its own process."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from sims.engine import Process, Watcher

@@ -1,7 +1,5 @@
 """Records when each process would receive a view of one group from `Coordinator.views`."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 
 from sims.engine import Process, Simulation, Watcher

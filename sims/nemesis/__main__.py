@@ -1,7 +1,5 @@
 """The command line: records a series of histories, checks saved ones, or plants bugs."""
 
-from __future__ import annotations
-
 import os
 import random
 import shutil

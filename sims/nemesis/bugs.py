@@ -1,7 +1,5 @@
 """One bug in the library for each check, with a short history in which the check must find it."""
 
-from __future__ import annotations
-
 import shutil
 from dataclasses import dataclass, replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The workers of one history, each on a host of its own. Every start, signal and exit is recorded."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

@@ -1,7 +1,5 @@
 """The faults. Each is a function that injects it, and returns when it has healed."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass

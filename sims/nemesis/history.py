@@ -1,7 +1,5 @@
 """A history: the lines of all journals, indexed for the checks. What never happened has the time `inf`."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,5 @@
 """Journals: one file of JSON lines per process, with times from the machine-wide CLOCK_MONOTONIC."""
 
-from __future__ import annotations
-
 import json
 import os
 import time

@@ -1,7 +1,5 @@
 """Records one history: a warm-up, a storm of faults, and a calm in which the cluster must settle."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Awaitable, Callable
 from functools import partial

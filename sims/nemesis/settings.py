@@ -1,7 +1,5 @@
 """What the nemesis, the workers and the checker agree on."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path

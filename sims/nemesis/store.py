@@ -1,7 +1,5 @@
 """The fenced store to which jobs write. It is a file, so both sides of a partition reach it."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

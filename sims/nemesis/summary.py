@@ -1,7 +1,5 @@
 """Summarises a series of histories: outcomes, faults, and every distinct warning with its possible causes."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Judges a history, and explains the verdict."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Sequence
 from enum import Enum

@@ -3,8 +3,6 @@
 It speaks the protocol of `sims.processes.worker`, with "drain" as its only request, and exits on EOF.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import json

@@ -4,8 +4,6 @@ The workload is written once, as coroutines. trio and asyncio run them as tasks.
 runs in a thread, where no `await` ever suspends.
 """
 
-from __future__ import annotations
-
 import itertools
 import threading
 import time

@@ -5,8 +5,6 @@ has the seconds of the unit that fared worst in any run, as "twice / idle". "wai
 still idle at the end.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The faults of the grid. Each hits the owner of the single job first."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 It uses only the public API, so that it also runs with the library of an earlier release.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field

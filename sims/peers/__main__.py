@@ -1,7 +1,5 @@
 """The command `python -m sims.peers`."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -3,8 +3,6 @@
 A latency runs from its cause until the last other node reports it, and is infinite if one misses the limit.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import signal

@@ -1,7 +1,5 @@
 """The hosts of a cluster: a network namespace for each node if possible, or else the loopback interface."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

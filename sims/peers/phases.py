@@ -4,8 +4,6 @@ To add a row, give the adapters a method, time it with `Cluster.latency` in a ne
 key in `report.METRICS`.
 """
 
-from __future__ import annotations
-
 import random
 import time
 from collections import defaultdict

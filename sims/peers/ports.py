@@ -1,7 +1,5 @@
 """Finds ports for systems that cannot report which one the kernel assigned to them."""
 
-from __future__ import annotations
-
 import socket
 from errno import EADDRINUSE
 

@@ -1,7 +1,5 @@
 """Summarises the samples of a run as a table or as JSON, with ratios between the systems."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass, replace
 from math import inf, isfinite

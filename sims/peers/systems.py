@@ -1,7 +1,5 @@
 """Finds the installed systems and their versions."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 python -m sims.peers.traffic serve|upload|ping IP
 """
 
-from __future__ import annotations
-
 import socket
 import sys
 import threading

@@ -1,7 +1,5 @@
 """Reads a process's resource usage from the kernel, in the same way for every system."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import time

@@ -1,7 +1,5 @@
 """Makes other versions of gossipgroups available as systems: a checkout, or a revision of this repository."""
 
-from __future__ import annotations
-
 import io
 import json
 import subprocess

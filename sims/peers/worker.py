@@ -4,8 +4,6 @@ It needs only the standard library and its system. At the end of its input it ki
 that neither it nor a Serf agent outlives the controller.
 """
 
-from __future__ import annotations
-
 import ctypes
 import json
 import logging

@@ -4,8 +4,6 @@ Only processes started here are signalled. Leaving `open_cluster` kills them all
 blocked.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """Cluster setup: every coordinator joins and watches one group."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager

@@ -4,8 +4,6 @@ A callback matches at most one change, once per observer. Unmatched callbacks ar
 missing, duplicate and spurious callbacks are all detected.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 

@@ -7,8 +7,6 @@
 Everything lives in dedicated namespaces, which are deleted on exit. The host's network is not modified.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import socket

@@ -1,7 +1,5 @@
 """Shows progress on standard error: as a bar in a terminal, and otherwise as occasional lines."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Iterator

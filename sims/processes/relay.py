@@ -4,8 +4,6 @@ Each host is a network namespace with one TUN device. A child process carries th
 whatever their protocol, and discards those for other addresses. It handles a few thousand packets a second.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import random

@@ -8,8 +8,6 @@ Timestamps use the machine-wide CLOCK_MONOTONIC and are taken at API calls and i
 on EOF, so it never outlives its parent.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import resource

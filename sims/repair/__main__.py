@@ -3,8 +3,6 @@
 With --search, run random cases instead, and exit with status 1 if one of them does not converge.
 """
 
-from __future__ import annotations
-
 import sys
 from dataclasses import replace
 from math import inf

@@ -1,7 +1,5 @@
 """Describes replicas that differ, and the network over which they are repaired."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass
 from math import exp, log

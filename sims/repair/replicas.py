@@ -3,8 +3,6 @@
 No rumour is queued, so only anti-entropy can remove the difference.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, replace
 
 from gossipgroups.protocol.groups.limits import Key

@@ -1,7 +1,5 @@
 """Runs a case until its replicas are equal."""
 
-from __future__ import annotations
-
 import importlib
 import random
 from collections.abc import Callable, Iterable, Mapping

@@ -1,7 +1,5 @@
 """The command `python -m sims.report`: writes the HTML page, or the tables of a document."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

@@ -6,8 +6,6 @@ A document such as `results.md` may instead leave an experiment's markers to a p
 `results/NAME.md`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from dataclasses import replace

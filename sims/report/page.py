@@ -3,8 +3,6 @@
 All inserted text is escaped, and the content security policy blocks all requests.
 """
 
-from __future__ import annotations
-
 from base64 import b64encode
 from collections.abc import Iterator, Sequence
 from html import escape

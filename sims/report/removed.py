@@ -3,8 +3,6 @@
 The code that tabulated their rows is gone, so their tables are read back from the run's `tables.md`.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 

@@ -3,8 +3,6 @@
 A run is complete only if it has a `run.json`, which is written last.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Sequence

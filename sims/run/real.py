@@ -8,8 +8,6 @@ iproute2 and nftables. It adds no latency, takes no Config overrides, and can cu
     python -m sims.run.real --nodes 6 --shards 24 --kill 1:10s --power-off 1:10s --cut 2:30s
 """
 
-from __future__ import annotations
-
 import shutil
 import signal
 import time

@@ -4,8 +4,6 @@ A call's topic selects the behaviour of its handlers. Every call and every reply
 the invariants can tell which handler produced an outcome.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterable
 from itertools import count

@@ -7,8 +7,6 @@ It does not capture datagrams from clones: replayed from the original's address,
 indistinguishable from the original's own.
 """
 
-from __future__ import annotations
-
 import random
 from collections import deque
 from collections.abc import Callable, Sequence

@@ -10,8 +10,6 @@ fields, missing fields and wrong types, and reports the path of the offending va
         {"do": "wait", "seconds": 5}]}
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import MISSING, fields
 from types import UnionType

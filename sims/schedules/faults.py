@@ -4,8 +4,6 @@ A fault applies to the slot that its step names, or else to the next slot where 
 take an amount, such as the size of a clock jump.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any

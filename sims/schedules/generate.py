@@ -5,8 +5,6 @@ Each schedule omits some step types and favours others, so that a large campaign
 quarter of the others start from an old cluster (`sims.ageing`).
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Generates a random schedule for a `FleetWorld`: rollouts, long absences and busy groups."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass
 

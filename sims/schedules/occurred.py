@@ -3,8 +3,6 @@
 `sims.explore` fails if a listed fault, status or event never occurs, because it would be untested.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 
 from sims.schedules.attacker import ATTACKS

@@ -1,7 +1,5 @@
 """Application operations, each with a base weight, a precondition and a command factory."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 
 from gossipgroups.protocol.groups.rules import Command, Create, Delete, Join, Leave, LeaveAll, Settle, Update

@@ -1,7 +1,5 @@
 """Defines schedules and runs them with all invariants checked."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial

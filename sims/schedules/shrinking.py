@@ -5,8 +5,6 @@ removes the past or parts of it, then chunks of steps, halving the chunk size do
 slots. It repeats until it makes no progress or has run `ATTEMPTS` schedules.
 """
 
-from __future__ import annotations
-
 from dataclasses import fields, replace
 
 from gossipgroups.errors import InvalidValue

@@ -1,7 +1,5 @@
 """Step types: frozen dataclasses that act on a `World`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import permutations

@@ -4,8 +4,6 @@ They use the same steps and values as `generate.py`. Simple values come first, b
 towards them.
 """
 
-from __future__ import annotations
-
 from functools import cache
 
 from hypothesis import strategies as st

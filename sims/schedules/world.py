@@ -4,8 +4,6 @@ Each slot (`place`) is a host that runs at most one process. After the last step
 the cluster must become quiescent within `rest_seconds`: identical state on all nodes and no pending work.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Sequence
 from math import inf

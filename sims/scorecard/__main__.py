@@ -8,8 +8,6 @@ on, for up to three rounds. sims/scorecard/README.md has the rules, the resoluti
 alarms.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Situations for a cluster with a past. A function's name is that of its rows."""
 
-from __future__ import annotations
-
 import trio
 
 from gossipgroups import MemberJoinedGroup

@@ -1,7 +1,5 @@
 """Extracts the packages of a commit from git. The compatibility tests use this too."""
 
-from __future__ import annotations
-
 import io
 import subprocess
 from pathlib import Path

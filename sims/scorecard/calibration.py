@@ -1,7 +1,5 @@
 """Measures, from the six rounds of a baseline, which losses pass and how often unchanged code fails."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from random import Random
 from statistics import median

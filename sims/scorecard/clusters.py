@@ -1,7 +1,5 @@
 """The clusters, and the situations that each goes through. After changing one, record its baselines again."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

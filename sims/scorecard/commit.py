@@ -1,7 +1,5 @@
 """Plays this checkout's situations with the library of another commit, in a child process."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Decides whether two samples of a figure differ by more than noise. A sample has one value per play."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from math import fsum, sqrt
 from statistics import fmean, median

@@ -1,7 +1,5 @@
 """Collects what applications observe during one situation, and reduces it to figures."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from math import ceil

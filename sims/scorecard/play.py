@@ -1,7 +1,5 @@
 """Plays clusters in virtual time. This module and its imports must also work with release 0.4.0."""
 
-from __future__ import annotations
-
 import gc
 import logging
 import sys

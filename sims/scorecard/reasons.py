@@ -1,7 +1,5 @@
 """The written reasons for which a figure may be worse than in a release."""
 
-from __future__ import annotations
-
 import tomllib
 from collections.abc import Mapping
 from math import isfinite

@@ -1,7 +1,5 @@
 """Formats the figures of a run, their differences from the baselines, and the calibration."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from statistics import fmean
 

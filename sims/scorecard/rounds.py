@@ -1,7 +1,5 @@
 """Decides how many rounds each cluster plays."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 
 from sims.scorecard.reasons import Reason, Subject

@@ -1,7 +1,5 @@
 """The file format of saved runs and baselines."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from math import isfinite

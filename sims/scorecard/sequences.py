@@ -3,8 +3,6 @@
 They show what a node wrongly learns from a fault. Only the last fault of each is timed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 import trio

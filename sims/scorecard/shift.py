@@ -8,8 +8,6 @@ Each time gets a score, which is the sum of its pairs with all times of both sam
 alike, the new times are a random draw from these scores, so the variance of their sum is known exactly.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from itertools import accumulate

@@ -1,7 +1,5 @@
 """The everyday situations. A function's name is that of its rows in the baselines."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import trio

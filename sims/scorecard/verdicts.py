@@ -1,7 +1,5 @@
 """Compares a run with the baselines and their reasons."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from statistics import fmean

@@ -1,7 +1,5 @@
 """Simulated hosts that run one small application each, through the public API of release 0.4.0."""
 
-from __future__ import annotations
-
 import logging
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Collection, Iterable

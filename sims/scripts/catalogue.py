@@ -1,7 +1,5 @@
 """Every script, with its purpose, its rough duration on two idle cores, and its quick form."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The command line of a long script: `--quick`, and the command that resumes an interrupted run."""
 
-from __future__ import annotations
-
 import shlex
 import shutil
 import sys

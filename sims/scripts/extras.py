@@ -1,7 +1,5 @@
 """Names the command that installs a missing package, instead of a traceback."""
 
-from __future__ import annotations
-
 import sys
 from importlib.util import find_spec
 from types import TracebackType

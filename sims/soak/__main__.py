@@ -3,8 +3,6 @@
 Exits with status 0 only if nothing grew after the warm-up and all other checks passed.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 

@@ -4,8 +4,6 @@ The first third is ignored as warm-up. Both the median and the peak are compared
 while a collection that is not cleared after a burst raises the peak first.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from statistics import median

@@ -4,8 +4,6 @@ Memory metrics that the platform lacks are omitted rather than reported as 0; th
 always available. No faults are injected, so a missing node or a rejected datagram is an error.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import tempfile

@@ -1,7 +1,5 @@
 """A scripted source of membership events, for the tests of callback dispatch."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

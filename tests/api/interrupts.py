@@ -1,7 +1,5 @@
 """Interrupts a call as a signal handler does."""
 
-from __future__ import annotations
-
 import gc
 import sys
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The blocking API: ordering, errors, threads, callbacks, restarts, forks and interpreter exit."""
 
-from __future__ import annotations
-
 import copy
 import errno
 import gc

@@ -1,7 +1,5 @@
 """Tests for Config validation and presets."""
 
-from __future__ import annotations
-
 from dataclasses import FrozenInstanceError, fields
 
 import pytest

@@ -1,7 +1,5 @@
 """Watches that are registered before `start()`."""
 
-from __future__ import annotations
-
 import asyncio
 import pickle
 import socket

@@ -1,7 +1,5 @@
 """Exception hierarchy, attributes, messages and pickling."""
 
-from __future__ import annotations
-
 import copy
 import inspect
 from concurrent.futures import ProcessPoolExecutor

@@ -1,7 +1,5 @@
 """The `NodeSuspected`, `DeclaredDead`, `Isolated` and `Reconnected` events."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterable, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Rendezvous hashing is deterministic and moves as few keys as possible."""
 
-from __future__ import annotations
-
 from collections import Counter
 from hashlib import blake2b
 from math import log

@@ -1,7 +1,5 @@
 """Settings from URLs, arguments and the environment, in the forms in which people write them."""
 
-from __future__ import annotations
-
 import os
 import pickle
 import random

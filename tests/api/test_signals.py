@@ -1,7 +1,5 @@
 """A signal handler can use a coordinator while interrupting any other call."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any

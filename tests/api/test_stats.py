@@ -1,7 +1,5 @@
 """`stats` and `phase`, mostly on a simulated network."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

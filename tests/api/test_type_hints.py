@@ -1,8 +1,4 @@
-"""Frameworks that build tools or routes from a function read its annotations at run time.
-
-A module with a generic class must not use `from __future__ import annotations`, because `get_type_hints`
-cannot resolve the class's type parameters in the strings of its methods.
-"""
+"""Frameworks that build tools or routes from a function read its annotations at run time."""
 
 import inspect
 import typing

@@ -1,7 +1,5 @@
 """The error of a `Request` is logged if, and only if, the application never waits for it."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import weakref

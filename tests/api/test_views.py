@@ -1,7 +1,5 @@
 """`views` with paused members, at any timing and after a fork, and the owners of keys."""
 
-from __future__ import annotations
-
 import gc
 import uuid
 import weakref

@@ -1,7 +1,5 @@
 """Join and leave watches share the view of their group."""
 
-from __future__ import annotations
-
 import sys
 import tracemalloc
 from typing import Any

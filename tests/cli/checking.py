@@ -1,7 +1,5 @@
 """Runs `gossipgroups check`, and parses its findings."""
 
-from __future__ import annotations
-
 import json
 
 from tests.support.commands import invoke

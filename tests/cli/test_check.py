@@ -1,7 +1,5 @@
 """`gossipgroups check` on loopback. Multi-host cases are in `tests/integration/test_check_hosts.py`."""
 
-from __future__ import annotations
-
 import json
 import socket
 import subprocess

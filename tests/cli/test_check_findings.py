@@ -1,7 +1,5 @@
 """The diagnostic rules of `gossipgroups check`, tested without I/O."""
 
-from __future__ import annotations
-
 import errno
 import math
 import random

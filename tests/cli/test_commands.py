@@ -1,7 +1,5 @@
 """Command-line parsing, output and exit statuses, and end-to-end runs of the demo."""
 
-from __future__ import annotations
-
 import dataclasses
 import fcntl
 import json

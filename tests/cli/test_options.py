@@ -1,7 +1,5 @@
 """How commands combine flags, a URL and the environment."""
 
-from __future__ import annotations
-
 import json
 import random
 

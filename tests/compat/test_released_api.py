@@ -8,8 +8,6 @@ The release is extracted from git. If it is missing, the tests are skipped, or f
 GOSSIPGROUPS_RELEASED=required.
 """
 
-from __future__ import annotations
-
 import shutil
 from contextlib import suppress
 from functools import cache

@@ -10,8 +10,6 @@ option rejects the placeholder "text", and separate lines for options that exclu
     python -m tests.compat.test_released_commands
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -4,8 +4,6 @@ Unknown variables and tooz options are ignored, so a removed one would go unnoti
 tested with a valid value and with an invalid one, which must be rejected.
 """
 
-from __future__ import annotations
-
 import os
 
 import pytest

@@ -1,7 +1,5 @@
 """Approximates Windows by removing the standard library names that are unavailable there."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

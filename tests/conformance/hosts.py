@@ -12,8 +12,6 @@ Under `Threads` there is no event loop: every `await` blocks, so the coroutine n
 fails if the library reports an error that it has not claimed with `failures`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import logging

@@ -1,7 +1,5 @@
 """A node that is given no keys: the user's own key on loopback, and a refusal on any other address."""
 
-from __future__ import annotations
-
 import errno
 import os
 import pickle

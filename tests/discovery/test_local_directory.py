@@ -1,7 +1,5 @@
 """Seedless discovery through the per-user directory."""
 
-from __future__ import annotations
-
 import errno
 import json
 import logging

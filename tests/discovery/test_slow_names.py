@@ -1,7 +1,5 @@
 """Name resolution and joining share one startup deadline. Uses virtual time and a simulated resolver."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any
 

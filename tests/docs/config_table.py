@@ -1,7 +1,5 @@
 """Generates the tables and the lists of `Config` fields in docs/configuration.md, for `tests.samples`."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 import re

@@ -1,7 +1,5 @@
 """Evaluates the dashboard's panels and the alert rules with promtool."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

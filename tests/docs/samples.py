@@ -1,7 +1,5 @@
 """Generates the manual's copies of simulated output, for `tests.samples`."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

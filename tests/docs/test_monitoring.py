@@ -3,8 +3,6 @@
 Tests that need promtool are skipped without it, or fail if GOSSIPGROUPS_PROMTOOL is "required".
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections import defaultdict

@@ -3,8 +3,6 @@
 To skip a block, put `<!-- not run: reason -->` on the line before it.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import subprocess

@@ -4,8 +4,6 @@ Expected values are parsed from the document. An independent implementation of t
 real node, without using the library's codec.
 """
 
-from __future__ import annotations
-
 import hashlib
 import random
 import re

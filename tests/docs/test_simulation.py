@@ -1,7 +1,5 @@
 """The schedules and scenarios in the two simulation pages load, run and converge, with the output shown."""
 
-from __future__ import annotations
-
 import tomllib
 from dataclasses import replace
 from math import inf

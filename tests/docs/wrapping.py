@@ -1,7 +1,5 @@
 """Wraps the prose of Markdown pages at one width, for `tests.samples`."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

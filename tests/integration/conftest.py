@@ -1,7 +1,5 @@
 """The fixtures that the tests of this folder share."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import AsyncIterator
 

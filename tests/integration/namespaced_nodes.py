@@ -1,7 +1,5 @@
 """Starts and checks nodes on hosts that are network namespaces."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from typing import Any

@@ -1,7 +1,5 @@
 """A cluster of coordinators on a simulated network, and a record of their events."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from contextlib import AbstractAsyncContextManager
 from typing import Any

@@ -5,8 +5,6 @@ CI runs one case of each diagnosis that depends on the kernel. tests/cli has che
 If namespaces are unavailable, these tests are skipped, or fail with GOSSIPGROUPS_NETWORKS=required.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -3,8 +3,6 @@
 The agent runs unmodified; only the network and the clock are replaced.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 import pytest

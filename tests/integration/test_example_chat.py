@@ -1,7 +1,5 @@
 """The chat service of `examples/chat/`, under real uvicorn workers."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -5,8 +5,6 @@ For a longer search:
     python -m gossipgroups.testing --minutes 10 tests/integration/test_example_properties.py::TEST
 """
 
-from __future__ import annotations
-
 import asyncio
 import unicodedata
 from itertools import pairwise

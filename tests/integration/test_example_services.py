@@ -1,7 +1,5 @@
 """Runs the multi-process examples from the repository root, using the commands in their docstrings."""
 
-from __future__ import annotations
-
 import ast
 import asyncio
 import os

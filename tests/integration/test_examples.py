@@ -1,7 +1,5 @@
 """Runs every example as documented and checks its output."""
 
-from __future__ import annotations
-
 import ast
 import os
 import re

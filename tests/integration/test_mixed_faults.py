@@ -1,7 +1,5 @@
 """Thirty hosts converge after mixed faults, with no missed or duplicate callbacks."""
 
-from __future__ import annotations
-
 import os
 import random
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 Set `GOSSIPGROUPS_SEED` to vary the simulation.
 """
 
-from __future__ import annotations
-
 import logging
 from typing import Any
 

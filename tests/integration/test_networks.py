@@ -3,8 +3,6 @@
 Without network namespaces, the tests are skipped, or fail when GOSSIPGROUPS_NETWORKS=required.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

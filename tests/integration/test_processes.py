@@ -4,8 +4,6 @@ Event sequences are checked only after a later change to the same group has been
 as a barrier: no earlier event can still be in flight.
 """
 
-from __future__ import annotations
-
 import json
 import signal
 import sys

@@ -1,7 +1,5 @@
 """Simulations beside error trackers, clock mockers and debuggers, each in a process of its own."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import socket

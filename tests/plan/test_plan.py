@@ -1,7 +1,5 @@
 """Invariants of the predictions, their agreement with the simulator, and the `plan` command."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import astuple, replace
 from itertools import pairwise

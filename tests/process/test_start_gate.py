@@ -1,7 +1,5 @@
 """Coordinators that are opened together start together, after a bounded delay."""
 
-from __future__ import annotations
-
 import threading
 
 import pytest

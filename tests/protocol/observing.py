@@ -1,7 +1,5 @@
 """A seed, and an observer that fetches its state."""
 
-from __future__ import annotations
-
 import random
 
 from gossipgroups.config import Config

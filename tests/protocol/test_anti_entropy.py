@@ -1,7 +1,5 @@
 """The digest tree and anti-entropy repair: replicas converge despite packet loss and duplication."""
 
-from __future__ import annotations
-
 import random
 from itertools import chain, cycle
 from math import inf

@@ -1,7 +1,5 @@
 """Capability updates are batched, so that they use few datagrams and never delay joins or leaves."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 from itertools import pairwise

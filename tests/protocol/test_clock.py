@@ -1,7 +1,5 @@
 """`StallClock`: work is due at its requested wake-up time, regardless of floating-point rounding."""
 
-from __future__ import annotations
-
 from math import ceil
 
 import pytest

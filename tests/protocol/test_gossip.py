@@ -1,7 +1,5 @@
 """Gossip targets: group updates follow spanning trees, and other rumours go to random peers."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -1,7 +1,5 @@
 """Canonical encodings and limits of names and addresses."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

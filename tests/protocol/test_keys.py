@@ -1,7 +1,5 @@
 """Keys and key rings never leak secrets, and a ring always has a primary key."""
 
-from __future__ import annotations
-
 import copy
 import pickle
 import random

@@ -1,7 +1,5 @@
 """A node keeps its identity when its address changes, and other nodes cannot change that address."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossipgroups.events import NodeFailed

@@ -3,8 +3,6 @@
 This happens with published container ports, masquerading hosts, and a second network between two hosts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

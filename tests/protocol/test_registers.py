@@ -1,7 +1,5 @@
 """Registers: canonical encoding, a total order per key, and strict decoding."""
 
-from __future__ import annotations
-
 import dataclasses
 from itertools import pairwise
 from typing import Any

@@ -1,7 +1,5 @@
 """An observer fetches a node's full state without modifying it."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

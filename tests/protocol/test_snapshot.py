@@ -1,7 +1,5 @@
 """Snapshots are immutable and complete, and each change produces a new one."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Spanning trees over the live nodes, which aggregate acknowledgement bitmaps and broadcast updates."""
 
-from __future__ import annotations
-
 from math import ceil
 
 import pytest

@@ -1,7 +1,5 @@
 """A node's live set, views, digests and node events are derived from its stored registers."""
 
-from __future__ import annotations
-
 from functools import reduce
 from operator import xor
 

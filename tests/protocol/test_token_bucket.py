@@ -1,7 +1,5 @@
 """The token bucket grants at most burst + rate · t tokens in any t seconds."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """A node in the application's trio run keeps working while the application uses every worker thread."""
 
-from __future__ import annotations
-
 import socket
 
 import pytest

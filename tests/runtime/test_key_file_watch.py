@@ -1,7 +1,5 @@
 """Key file reloading: retries, hung reads and warnings about premature rotation."""
 
-from __future__ import annotations
-
 import threading
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """Structured log fields, lazy formatting and lifecycle messages."""
 
-from __future__ import annotations
-
 import ast
 import json
 import logging

@@ -1,7 +1,5 @@
 """A simulated start looks for a node that shares no key with it, on its own simulated host only."""
 
-from __future__ import annotations
-
 import time
 from functools import partial
 

@@ -1,7 +1,5 @@
 """A start is refused if it can see that it would form a second cluster of the same name."""
 
-from __future__ import annotations
-
 import os
 import queue
 import socket

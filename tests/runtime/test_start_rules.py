@@ -1,7 +1,5 @@
 """When a start waits, opens or fails, as tables. Every start begins at 0 s, with a timeout of 5 s."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from math import inf
 

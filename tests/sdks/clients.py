@@ -3,8 +3,6 @@
 No client repeats a call, so that every failure shows, and none has a timeout, so that every hang does.
 """
 
-from __future__ import annotations
-
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, nullcontext

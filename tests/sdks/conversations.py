@@ -3,8 +3,6 @@
 The lines that keep a conversation with its member are those of "Conversations" in docs/calling.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from datetime import UTC, datetime, timedelta

@@ -3,8 +3,6 @@
 Importing the SDKs takes seconds, so the processes are forked from a server that has imported them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import multiprocessing
 import os

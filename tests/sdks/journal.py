@@ -1,7 +1,5 @@
 """What the processes of a test tell each other, in files of one directory."""
 
-from __future__ import annotations
-
 import json
 import os
 import time

@@ -1,7 +1,5 @@
 """The servers of a member. Each is a process of its own, and joins the group that has its name."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import signal

@@ -1,7 +1,5 @@
 """The work of a member, whichever protocol carries it. A call's id is the client's name and a number."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 

@@ -1,7 +1,5 @@
 """Loading keys from files and environment variables without leaking them."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A setting for the keys, the seeds or the cluster's name takes effect, or it stops the start."""
 
-from __future__ import annotations
-
 import ipaddress
 import os
 import re

@@ -1,7 +1,5 @@
 """Durations, booleans, presets and Config overrides, as people write them."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import asdict
 

@@ -1,7 +1,5 @@
 """Arguments win over the URL, the URL over the environment, and that over the defaults, in every API."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import asdict
 from unittest import mock

@@ -1,7 +1,5 @@
 """Parsing, validation and round trips of endpoints and gossip:// URLs."""
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 import random

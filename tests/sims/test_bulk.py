@@ -1,7 +1,5 @@
 """Tests for the bulk benchmark, and for constant per-operation cost at scale."""
 
-from __future__ import annotations
-
 import cProfile
 import pstats
 from collections.abc import Callable, Sequence

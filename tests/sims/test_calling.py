@@ -1,7 +1,5 @@
 """Tests of the benchmark of calls."""
 
-from __future__ import annotations
-
 import shutil
 
 import pytest

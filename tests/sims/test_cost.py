@@ -1,7 +1,5 @@
 """Smoke tests for the per-datagram cost benchmark."""
 
-from __future__ import annotations
-
 import pytest
 from click.testing import CliRunner
 

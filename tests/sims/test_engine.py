@@ -1,7 +1,5 @@
 """The simulator: determinism, clocks, stalls, slow processes and process exits."""
 
-from __future__ import annotations
-
 import io
 import os
 import random

@@ -1,7 +1,5 @@
 """A short fuzzing run, and tests that the fuzzer detects injected bugs."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from pathlib import Path

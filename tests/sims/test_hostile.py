@@ -3,8 +3,6 @@
 The tests assert on counts and on the record of results, never on durations.
 """
 
-from __future__ import annotations
-
 import random
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests of the benchmark of every interface."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 from importlib.util import find_spec

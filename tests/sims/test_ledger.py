@@ -1,7 +1,5 @@
 """The ledger of real processes detects missed, duplicate and spurious callbacks."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

@@ -1,7 +1,5 @@
 """The `ask` step, and the checks that no mutation in `test_explore.py` reaches."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossipgroups.protocol.messaging.asker import Asker

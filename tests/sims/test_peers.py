@@ -1,7 +1,5 @@
 """Tests for the comparison with Serf and kinship. They assert on counts and cleanup, never on durations."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Tests for the report's page and documents."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Tests for `python -m sims run`: its input, the attribution of callbacks, and the command."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

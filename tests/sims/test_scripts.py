@@ -1,7 +1,5 @@
 """Tests for what all scripts share: the first line, `--quick`, progress, resuming and missing packages."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import signal

@@ -1,7 +1,5 @@
 """Short soak tests, including a failing case for each check."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Simulated clusters whose members answer requests."""
 
-from __future__ import annotations
-
 from contextlib import AsyncExitStack, asynccontextmanager
 
 import trio

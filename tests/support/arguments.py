@@ -1,7 +1,5 @@
 """Parses a command line without running its command."""
 
-from __future__ import annotations
-
 import argparse
 import runpy
 import shlex

@@ -1,7 +1,5 @@
 """Starts blocking coordinators on real sockets."""
 
-from __future__ import annotations
-
 import uuid
 from contextlib import ExitStack, contextmanager
 

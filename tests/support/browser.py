@@ -1,7 +1,5 @@
 """Chromium for browser tests. If it is missing they skip, or fail when GOSSIPGROUPS_BROWSER=required."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The evidence from which `gossipgroups check` diagnoses a running node."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from gossipgroups.cli.check.running import NodeReport

@@ -1,7 +1,5 @@
 """Runs the command line, in this process or in a child."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """A node's ring of TCP connections in isolation, and a watcher for simulated clusters."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from gossipgroups.events import Event, NodeFailed, NodeSuspected

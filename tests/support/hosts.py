@@ -3,8 +3,6 @@
 Requires Linux, root, iproute2 and nftables. Closing a `Lab` removes everything that it created.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

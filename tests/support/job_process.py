@@ -15,8 +15,6 @@ With `drain`, which holds the arguments of `Share.drain`, shards take time to lo
 SIGTERM drains the worker before it stops.
 """
 
-from __future__ import annotations
-
 import fcntl
 import json
 import logging

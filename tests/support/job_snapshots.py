@@ -1,7 +1,5 @@
 """Snapshots that contain the claims of jobs."""
 
-from __future__ import annotations
-
 from gossipgroups.jobs.rules.job import Job
 from gossipgroups.jobs.rules.record import Claim
 from gossipgroups.protocol.snapshot import ShardedViews, Snapshot

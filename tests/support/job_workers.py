@@ -1,7 +1,5 @@
 """Starts, stops and kills the workers of `job_process.py`, and reads their records."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -18,8 +18,6 @@ Two processes are *linked* if both can use a common key. A process can use the k
 `views` depends on the rings alone, so neither the order of the steps nor a visitor can affect the result.
 """
 
-from __future__ import annotations
-
 from itertools import combinations_with_replacement
 from math import inf
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Extracts the code blocks, commands and sample output from the manual's pages."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ SETTINGS is a JSON object of `open_coordinator` arguments, in which `config` ove
 `ready` with the address, each event with its class name, and each command's result or error.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 import time

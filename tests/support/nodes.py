@@ -1,7 +1,5 @@
 """Factories for nodes and registers, and a node-level adapter for the simulator."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterable
 from hashlib import blake2b

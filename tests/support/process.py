@@ -1,7 +1,5 @@
 """Child processes that end with their test, and whose output can be read in the background."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

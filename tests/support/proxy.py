@@ -1,7 +1,5 @@
 """HAProxy as a reverse proxy in front of a web page."""
 
-from __future__ import annotations
-
 import shutil
 import socket
 from collections.abc import Iterator

@@ -22,8 +22,6 @@ A child prints one JSON object per line:
 Other lines are the log.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import os

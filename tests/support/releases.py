@@ -3,8 +3,6 @@
 A failing test shows a timestamped log of every process's commands and output.
 """
 
-from __future__ import annotations
-
 import atexit
 import json
 import os

@@ -1,7 +1,5 @@
 """A harness for the events that one node reports about a group."""
 
-from __future__ import annotations
-
 from gossipgroups.config import Config
 from gossipgroups.events import (
     Event,

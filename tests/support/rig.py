@@ -1,7 +1,5 @@
 """A harness for testing one node's failure detector in isolation."""
 
-from __future__ import annotations
-
 import random
 
 from gossipgroups.config import Config

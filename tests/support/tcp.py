@@ -1,7 +1,5 @@
 """Drives the TCP transport in the gossip loop."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import ExitStack
 

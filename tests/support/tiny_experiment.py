@@ -4,8 +4,6 @@ The experiment measures a new cluster's convergence time. Worker processes impor
 cases.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

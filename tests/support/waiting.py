@@ -3,8 +3,6 @@
 A wait that times out fails the test with `what`: a description, or a function that returns one.
 """
 
-from __future__ import annotations
-
 import socket
 import time
 from collections.abc import Callable

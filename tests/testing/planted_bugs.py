@@ -3,8 +3,6 @@
 Each function takes a schedule, and plays the correct application unless `buggy` is set.
 """
 
-from __future__ import annotations
-
 import asyncio
 import queue
 import threading

@@ -3,8 +3,6 @@
 As a script, this runs one program as a child process of the differential test.
 """
 
-from __future__ import annotations
-
 import asyncio
 import atexit
 import os

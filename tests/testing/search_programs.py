@@ -1,7 +1,5 @@
 """The source of small programs for the standalone search."""
 
-from __future__ import annotations
-
 HEADER = """
 import os, pathlib, time, unittest
 import pytest, trio

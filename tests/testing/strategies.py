@@ -1,7 +1,5 @@
 """The strategies with which the search looks for the planted bugs."""
 
-from __future__ import annotations
-
 from gossipgroups.testing import Crash, Partition, Pause, Stop
 from gossipgroups.testing.strategies import schedules
 from tests.testing.planted_bugs import HOSTS, VOTERS

@@ -3,8 +3,6 @@
 # A lambda looks its function up during the simulation.
 # ruff: noqa: PLW0108
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import gc

@@ -4,8 +4,6 @@ Each program runs twice: under `Stop`, `Crash` or `Busy`, and as a process that 
 SIGKILL or SIGSTOP. The test compares its side effects, and the events that a peer receives.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

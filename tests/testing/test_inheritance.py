@@ -1,7 +1,5 @@
 """Threads and pools that a simulated program uses stay off the real network."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from concurrent.futures import ThreadPoolExecutor

@@ -3,8 +3,6 @@
 Each program records an event about every 10 s. Its wrong form configures the library to do so twice as often.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

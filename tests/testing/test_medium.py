@@ -1,7 +1,5 @@
 """Link conditions and drop accounting in the simulated medium."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from statistics import mean, median

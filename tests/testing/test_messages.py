@@ -1,7 +1,5 @@
 """`ask` and `answer` in programs that a schedule pauses, crashes and stops."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import replace
 from itertools import count

@@ -1,7 +1,5 @@
 """Unmodified coordinators on a `SimulatedNetwork`, in virtual time."""
 
-from __future__ import annotations
-
 import errno
 import math
 import os

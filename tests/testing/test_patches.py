@@ -1,7 +1,5 @@
 """A simulation leaves its process as it found it."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import subprocess

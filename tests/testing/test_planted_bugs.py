@@ -6,8 +6,6 @@ The test replays one short schedule for each bug. To run the searches themselves
     python -m gossipgroups.testing tests/testing/test_planted_bugs.py::search_correct --minutes 10
 """
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

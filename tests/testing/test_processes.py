@@ -1,7 +1,5 @@
 """Stopping, crashing and pausing simulated programs, and the errors that fail a run."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import signal

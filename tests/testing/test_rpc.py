@@ -1,7 +1,5 @@
 """Calls between simulated hosts obey latency, partitions, crashes and pauses."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field

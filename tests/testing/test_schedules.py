@@ -1,7 +1,5 @@
 """Playing, printing and generating fault schedules for user programs."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

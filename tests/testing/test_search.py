@@ -3,8 +3,6 @@
 Searches end after a number of cases instead of at a deadline, because a busy machine may not finish any.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -1,7 +1,5 @@
 """Sweeps give the same ordered results on every executor, and clean up their workers."""
 
-from __future__ import annotations
-
 import json
 import multiprocessing
 import os

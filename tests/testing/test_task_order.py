@@ -1,7 +1,5 @@
 """The order of tasks in simulated programs."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 

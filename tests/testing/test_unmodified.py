@@ -1,7 +1,5 @@
 """A blocking script and the blocking examples run in virtual time as they are."""
 
-from __future__ import annotations
-
 import re
 import sys
 import time

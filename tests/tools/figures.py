@@ -5,8 +5,6 @@ and kinship. The names that are not experiments are those of the markers `<!-- o
 tables are replaced by the printed ones with the same header.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Run CI, or the README's commands, in a fresh clone of HEAD, and hold them to their time limits."""
 
-from __future__ import annotations
-
 import os
 import pwd
 import re

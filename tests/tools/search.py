@@ -4,8 +4,6 @@ The searches take turns of about half a minute, and the last 15 s are kept for c
 that reproduces each finding, and then exits with status 1. CONTRIBUTING.md says what a finding means.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import signal

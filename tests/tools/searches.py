@@ -4,8 +4,6 @@ Every command uses one process. Hypothesis draws constants from the imported mod
 only if the same tests run in the same order.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Mapping, Sequence

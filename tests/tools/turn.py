@@ -1,7 +1,5 @@
 """One turn of a search: a child process, and what it has found."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

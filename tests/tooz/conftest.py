@@ -1,7 +1,5 @@
 """Fixtures for the tooz driver tests."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack
 

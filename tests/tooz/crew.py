@@ -3,8 +3,6 @@
 Only processes started here are signalled, and all are killed when the block exits.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager, suppress

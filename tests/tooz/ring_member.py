@@ -4,8 +4,6 @@ The worker calls `run_watchers` every SECONDS and exits on EOF. It writes a JSON
 tooz raises an error: `{"ring": ["a", "b"], "trouble": null}`.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 import threading

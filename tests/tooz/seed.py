@@ -1,7 +1,5 @@
 """Runs `gossipgroups node` in a subprocess as a temporary seed."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

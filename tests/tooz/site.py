@@ -1,7 +1,5 @@
 """Test helpers: a seed with tooz coordinators, and recording callbacks."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 from typing import Any, cast
 

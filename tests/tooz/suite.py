@@ -4,8 +4,6 @@ Fails unless exactly the expected tests are skipped and all others pass. Each ru
 With --locks, only the lock tests run, and one may be skipped only if the other driver alone skips it too.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Advisory leader election, and the absence of locks."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator
 from typing import Any, cast

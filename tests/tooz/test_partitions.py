@@ -1,7 +1,5 @@
 """A partitioner's ring matches the reported members, despite races during construction."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -3,8 +3,6 @@
 pip downloads the programs as part of the installed tooz version's source distribution.
 """
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

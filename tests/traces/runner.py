@@ -1,7 +1,5 @@
 """Runs the commands of a scenario on real coordinators in virtual time, and fills in their traces."""
 
-from __future__ import annotations
-
 import shlex
 from dataclasses import dataclass, field
 from functools import partial

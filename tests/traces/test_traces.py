@@ -1,7 +1,5 @@
 """The scenarios have traces to compare, and the reading guide and its pages name files that exist."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Selection of the advertised address."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossipgroups.discovery.names import system_lookup

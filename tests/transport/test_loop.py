@@ -1,7 +1,5 @@
 """The gossip thread's event loop: scheduling, fairness and cross-thread calls."""
 
-from __future__ import annotations
-
 import socket
 import threading
 import time

@@ -1,7 +1,5 @@
 """Kernel TCP connections: state changes, listener sharing and misbehaving clients."""
 
-from __future__ import annotations
-
 import os
 import socket
 import sys

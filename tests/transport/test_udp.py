@@ -1,7 +1,5 @@
 """Kernel UDP sockets on loopback, including closed-port reports."""
 
-from __future__ import annotations
-
 import errno
 import os
 import random

@@ -1,7 +1,5 @@
 """Clients of the web application that use ASGI without HTTP sockets."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Serves the web application on loopback."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

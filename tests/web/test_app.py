@@ -3,8 +3,6 @@
 See `test_page.py` for the browser tests and `gossipgroups node --http`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import math

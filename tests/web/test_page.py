@@ -1,7 +1,5 @@
 """The live page in Chromium, and the server of `gossipgroups node --http`."""
 
-from __future__ import annotations
-
 import json
 import logging
 import re

@@ -1,7 +1,5 @@
 """Runs a dispatcher's callbacks in a trio nursery."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import trio

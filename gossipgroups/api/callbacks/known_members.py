@@ -1,7 +1,5 @@
 """Stores the members that a join or leave watch knows, without a copy of the group for each watch."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, MutableMapping
 from math import isqrt
 

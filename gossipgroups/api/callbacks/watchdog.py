@@ -1,7 +1,5 @@
 """Warns about callbacks that hold up later events, or outlast a stop."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from itertools import dropwhile

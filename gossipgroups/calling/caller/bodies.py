@@ -1,7 +1,5 @@
 """Response bodies that keep their call open until they are closed, and never end short without an error."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator, Iterator
 from functools import cache, partial
 from typing import Any

@@ -5,8 +5,6 @@ read the request. And a proxy's upload may be another client's download, which r
 own connection. Only public class names are used here, and one that changes merely prevents a repeat.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from errno import ECONNREFUSED
 from traceback import walk_tb

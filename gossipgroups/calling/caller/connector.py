@@ -5,8 +5,6 @@ until the connection is retired and has no calls, and closes the client. A conne
 fails, breaks or outlasts its key, a new one takes its place, while the old one finishes its calls.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import ssl

@@ -1,7 +1,5 @@
 """Decides where the next attempt of an HTTP request goes: to its named member, its session's, or any."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any

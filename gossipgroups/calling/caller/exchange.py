@@ -1,7 +1,5 @@
 """The course of one HTTP request through its attempts, shared by both transports. It does no I/O."""
 
-from __future__ import annotations
-
 import ssl
 import sys
 import time

@@ -8,8 +8,6 @@
 - **Whether an inner transport speaks HTTP/2.** If the attribute changes, sealed calls use HTTP/1.1.
 """
 
-from __future__ import annotations
-
 import ssl
 from functools import cache, lru_cache
 from typing import Any

@@ -9,8 +9,6 @@ need. More turns add nothing, so a member that stays silent for long enough is b
 is. So is one that stays silent while another keeps answering, which `Health.record_delay` decides.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque

@@ -1,7 +1,5 @@
 """Finds the one member that a call names, and tells a member that is gone from one that is not yet known."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from gossipgroups.calling.caller.roster import Roster

@@ -1,7 +1,5 @@
 """Records how each call went: in its member's health, in the coordinator's counts, and in the log."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from threading import RLock
 from weakref import WeakKeyDictionary

@@ -4,8 +4,6 @@ The two packages have the same API but reject each other's classes. So neither i
 says which one to use.
 """
 
-from __future__ import annotations
-
 import socket
 import sys
 from functools import cache

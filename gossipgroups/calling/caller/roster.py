@@ -4,8 +4,6 @@ The roster reads the coordinator's snapshot when a call needs a member, so it ha
 thread may use it, but the gossip loop only reads `handle` and `changed`, which take no lock.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from functools import cached_property
 from itertools import count

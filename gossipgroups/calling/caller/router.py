@@ -4,8 +4,6 @@ Any thread may use the router. Only `_watch_nodes` and the callbacks of `Call.lo
 they take no lock, and run no application code.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from itertools import count
 from math import inf

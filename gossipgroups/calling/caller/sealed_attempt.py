@@ -6,8 +6,6 @@ requests open a new connection, while open ones finish on the old. The server co
 HTTP/2, because httpx fails the open requests of a connection that gets a GOAWAY.
 """
 
-from __future__ import annotations
-
 import ssl
 from typing import Any
 

@@ -3,8 +3,6 @@
 No member is to blame for such a failure, although it looks like any other failure to connect.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 from contextlib import ExitStack, suppress

@@ -1,7 +1,5 @@
 """Transports that send the requests of an httpx or httpx2 client to the members of a group."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 from collections.abc import Callable, Iterator

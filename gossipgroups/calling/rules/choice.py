@@ -5,8 +5,6 @@ narrows the suitable members to the most trusted ones, and takes the owner of th
 lightly loaded member.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache

@@ -23,8 +23,6 @@ The constants below have these effects:
   taken its strikes away, which needs up to 17 of them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from math import inf, log, sqrt

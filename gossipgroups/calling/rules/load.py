@@ -4,8 +4,6 @@ A report is old when it is read, and short calls have ended by then. Clients tha
 overload whichever members last looked idle, so they follow only differences that last, or are large.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from math import exp, inf
 

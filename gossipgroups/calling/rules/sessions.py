@@ -4,8 +4,6 @@ The client sees the id with a prefix that stands for the member. Nothing is stor
 the session.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from zlib import crc32

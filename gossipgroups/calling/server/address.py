@@ -1,7 +1,5 @@
 """The port that a server publishes, and whether members can reach it."""
 
-from __future__ import annotations
-
 import socket
 from ipaddress import ip_address
 from typing import Any

@@ -1,7 +1,5 @@
 """Makes a server a member after its port opens, and ends the membership before the port closes."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
 from copy import copy

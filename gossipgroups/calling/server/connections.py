@@ -1,7 +1,5 @@
 """Recognises the connections that would delay a uvicorn server's stop, and ends them."""
 
-from __future__ import annotations
-
 import socket
 import sys
 from collections.abc import Iterable

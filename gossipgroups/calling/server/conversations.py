@@ -1,7 +1,5 @@
 """Finds out when a stopping server has finished the conversations that it holds in memory."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter, OrderedDict
 from collections.abc import Awaitable, Callable

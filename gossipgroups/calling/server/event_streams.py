@@ -3,8 +3,6 @@
 If a stream ended in the regular way, its client would take half a reply for the whole.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Runs a server during the lifespan of an application that another server, its host, runs."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import threading

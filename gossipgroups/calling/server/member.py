@@ -1,7 +1,5 @@
 """The member that stands for a server: its join, and the capabilities that it publishes."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from threading import RLock

@@ -13,8 +13,6 @@ Nothing shows whether another GET's reply of unknown length is an export or a fe
 a delayed stop does less harm than a lost reply. Only the wait for conversations leaves it out.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from typing import Any

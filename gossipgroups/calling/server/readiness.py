@@ -1,7 +1,5 @@
 """Makes `/ready` fail while a server stops or its lease has expired, so that a balancer sends it no work."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from functools import partial
 

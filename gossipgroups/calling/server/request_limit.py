@@ -4,8 +4,6 @@ uvicorn also counts idle connections. Callers keep those open for a long time, s
 And uvicorn answers 503, which callers take for an outage, so that a full member would lose its keys.
 """
 
-from __future__ import annotations
-
 import logging
 from typing import Any
 

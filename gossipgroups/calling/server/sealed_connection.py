@@ -8,8 +8,6 @@ Until its node requires a key, a port takes both TLS and plain connections, whic
 So a cluster can enable encryption without a restart of its servers.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """A uvicorn server that is a member for as long as it accepts requests."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import socket

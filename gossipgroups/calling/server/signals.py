@@ -4,8 +4,6 @@ uvicorn's own handling would stop them one after another, and then end the progr
 sse-starlette also watches uvicorn's handler, and would end every event stream at the signal.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import signal

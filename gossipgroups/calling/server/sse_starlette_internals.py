@@ -5,8 +5,6 @@ SIGTERM stops. No option exempts one server, so this module wraps the private me
 for that stop. The wrapper changes nothing outside the requests of a `Server`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import sys

@@ -4,8 +4,6 @@ The stop has a short limit for its leave and for subscriptions, and a long one f
 defines them. `timeout_graceful_shutdown` sets both.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Decides whether a server is sealed, and gives the cluster's certificates to servers other than uvicorn."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Sequence
 from enum import IntEnum, auto

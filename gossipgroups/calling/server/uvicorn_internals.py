@@ -3,8 +3,6 @@
 `Server` also overrides the methods in `HOOKS`. uvicorn 0.34 to 0.58 have all of these.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 from copy import copy

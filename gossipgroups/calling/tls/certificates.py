@@ -7,8 +7,6 @@ Releases must agree on the derivation and on the names (docs/internals/protocol.
 `cryptography.x509` takes long to import, so only a sealed call imports this module.
 """
 
-from __future__ import annotations
-
 import os
 import ssl
 import tempfile

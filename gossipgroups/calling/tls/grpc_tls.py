@@ -1,7 +1,5 @@
 """Gives the cluster's certificates to gRPC, which has a TLS library of its own."""
 
-from __future__ import annotations
-
 import os
 import ssl
 from collections.abc import Sequence

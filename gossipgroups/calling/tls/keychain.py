@@ -6,8 +6,6 @@ requires one under the same key. `keys use` changes the first key, so callers mo
 before the old key is removed. From then on, its remaining connections can neither read nor write.
 """
 
-from __future__ import annotations
-
 import os
 import ssl
 from collections.abc import Callable, Collection, Iterable, Sequence

@@ -5,8 +5,6 @@ authorities. The original class must be used instead, but its setters then call 
 do after a late monkey patch by gevent. So the attributes are set through the built-in class beneath it.
 """
 
-from __future__ import annotations
-
 import ssl
 from _ssl import _SSLContext
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Diagnoses problems from the cluster state that seeds report. Performs no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 

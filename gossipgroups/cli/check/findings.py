@@ -1,7 +1,5 @@
 """Diagnostic findings: one line each, giving the problem, the offending value and the fix."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import StrEnum
 

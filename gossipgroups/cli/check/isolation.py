@@ -3,8 +3,6 @@
 From such a host, every peer looks faulty, and each of those findings sends the operator to another host.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 
 from gossipgroups.cli.check.contacts import Contact, DeliveryError

@@ -1,7 +1,5 @@
 """Diagnoses jobs that wait or fail, and settings that would make them wait or run twice. Performs no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 
 from gossipgroups.cli.check.findings import Cause, Finding, Level, error, note

@@ -1,7 +1,5 @@
 """Diagnoses problems with kernel settings and clocks. Performs no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ The capability "port" can also be a UDP port, or belong to another host, and thi
 to reach it. So a port that cannot be reached is an error only if a local process fails to call its member.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple

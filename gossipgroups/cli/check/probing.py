@@ -3,8 +3,6 @@
 Unlike a node, this module uses every ICMP error, in order to distinguish a closed port from a firewall.
 """
 
-from __future__ import annotations
-
 import errno
 import math
 import os

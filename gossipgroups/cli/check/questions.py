@@ -4,8 +4,6 @@ Each probe is a ping to the wildcard node id, which has no side effects. Probes 
 names, so the replies reveal which ones the node accepts.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import Enum
 from typing import NamedTuple

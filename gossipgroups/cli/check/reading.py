@@ -1,7 +1,5 @@
 """Reads this machine's kernel settings and clocks."""
 
-from __future__ import annotations
-
 import socket
 import sys
 import time

@@ -4,8 +4,6 @@ The report shows what external probes cannot: which datagrams the node dropped, 
 peers can reach it. Its newer fields are optional, because `check` must be able to name an outdated node.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass

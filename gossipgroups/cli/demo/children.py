@@ -4,8 +4,6 @@ The demo writes operations to the standard input of a child, and reads JSON line
 A node exits at end of input, so killing the demo leaves no orphans.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

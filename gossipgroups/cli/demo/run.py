@@ -4,8 +4,6 @@ Each step records which processes must report a change, makes the change and wai
 demo fails if a step times out.
 """
 
-from __future__ import annotations
-
 import secrets
 import signal
 import time

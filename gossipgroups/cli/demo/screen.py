@@ -1,7 +1,5 @@
 """Demo output: live tables in a terminal, plain lines elsewhere, or JSON. Screens never modify state."""
 
-from __future__ import annotations
-
 import json
 import sys
 import time

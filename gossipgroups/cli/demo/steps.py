@@ -3,8 +3,6 @@
 The demo succeeds if every observer reports exactly the expected changes, in order and converged.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Any
 

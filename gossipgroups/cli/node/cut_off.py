@@ -3,8 +3,6 @@
 Such a node sees all other hosts fail. A proxy is then better off with its last backends than with none.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from gossipgroups.api.views import View

@@ -3,8 +3,6 @@
 Operations run sequentially. If one fails, the node prints the error and continues.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Awaitable, Callable

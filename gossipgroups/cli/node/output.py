@@ -3,8 +3,6 @@
 Names come from peers, so control characters are escaped to prevent terminal injection.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 import time

@@ -1,7 +1,5 @@
 """Waits for child processes, including the orphans that PID 1 of a container inherits."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Awaitable, Callable

@@ -4,8 +4,6 @@ Each stream has a daemon thread from startup, because a thread limit may rule ou
 threads use descriptors: one that is blocked inside `sys.stdout` would hold a lock that exit needs.
 """
 
-from __future__ import annotations
-
 import atexit
 import errno
 import io

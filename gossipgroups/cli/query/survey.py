@@ -8,8 +8,6 @@
 Like an `Observer`, a survey sends no register, so it never becomes a member or a voter.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """Reads other nodes' counts of the voters over the network, for `jobs`, `check` and `forget`."""
 
-from __future__ import annotations
-
 import os
 import random
 from collections.abc import Collection, Iterable

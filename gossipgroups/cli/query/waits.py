@@ -1,7 +1,5 @@
 """Finds out for `gossipgroups jobs` whether jobs wait. Only nodes with jobs, and their seeds, know that."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import TYPE_CHECKING
 

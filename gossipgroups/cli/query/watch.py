@@ -3,8 +3,6 @@
 If standard output is not a terminal, the table is reprinted whenever a node's status changes.
 """
 
-from __future__ import annotations
-
 import time
 from contextlib import nullcontext
 from datetime import datetime

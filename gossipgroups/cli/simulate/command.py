@@ -1,7 +1,5 @@
 """The command `gossipgroups simulate`."""
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Builds a `Scenario` from the keys of a TOML file. Flags are translated to the same keys."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 from collections.abc import Mapping

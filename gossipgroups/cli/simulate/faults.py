@@ -1,7 +1,5 @@
 """Resolves the faults of a scenario: which nodes each one affects, and when."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The figures of one side in one phase. They can be pooled over any number of runs in bounded memory."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass, field
 from itertools import accumulate

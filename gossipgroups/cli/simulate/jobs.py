@@ -1,7 +1,5 @@
 """The idle time, overlap and moves of each job, per phase."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterator
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Names sets of nodes in the summary and on the page."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from gossipgroups.cli.simulate.scenario import Phase, node_name

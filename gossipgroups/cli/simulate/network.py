@@ -1,7 +1,5 @@
 """The network of `gossipgroups.testing`, with a scenario's hosts and links."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from hashlib import blake2b
 from itertools import permutations

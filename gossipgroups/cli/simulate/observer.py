@@ -1,7 +1,5 @@
 """Turns the recorder's entries into the figures of every group and job, as they happen."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 
 from gossipgroups.cli.simulate.jobs import summarise_jobs

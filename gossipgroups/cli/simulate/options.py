@@ -1,7 +1,5 @@
 """The flags that describe a scenario, shared by the command and the comparisons in `sims`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

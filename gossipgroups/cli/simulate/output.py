@@ -1,7 +1,5 @@
 """Formats a summary as text, as a table for the page, and as JSON."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import asdict, replace
 from math import inf

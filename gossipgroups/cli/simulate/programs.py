@@ -1,7 +1,5 @@
 """What runs on each host: the built-in workload, or the user's function."""
 
-from __future__ import annotations
-
 import inspect
 import os
 import sys

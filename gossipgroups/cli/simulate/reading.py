@@ -1,7 +1,5 @@
 """Reads text files as editors and shells save them."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Records each node's state over time, for the animation."""
 
-from __future__ import annotations
-
 from math import ceil
 from typing import Any, get_args
 

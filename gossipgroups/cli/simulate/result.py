@@ -1,7 +1,5 @@
 """The outcome of a run, to which further runs can be added."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from gossipgroups.cli.simulate.jobs import JobSummary

@@ -1,7 +1,5 @@
 """Runs a scenario on the network of `gossipgroups.testing`, with a program on every host."""
 
-from __future__ import annotations
-
 import logging
 import sys
 import traceback

@@ -1,7 +1,5 @@
 """Builds the page of `gossipgroups simulate --html`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from html import escape
 

@@ -1,7 +1,5 @@
 """Translates a scenario to the JSON schedule that `python -m sims.replay` checks against all invariants."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from dataclasses import asdict

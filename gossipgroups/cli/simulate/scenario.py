@@ -4,8 +4,6 @@ Times are seconds since the end of the warm-up, so the cluster starts at a negat
 slots, assigned to zones round-robin.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Combines the views and the traffic of a run into figures per phase and side."""
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Iterable
 from math import ceil, floor

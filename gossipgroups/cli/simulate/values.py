@@ -1,7 +1,5 @@
 """Parses single values of a scenario, from text or TOML types. All functions raise `InvalidValue`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping
 from contextlib import suppress

@@ -5,8 +5,6 @@ may be present or absent, unless they never resume. Sets of slots are bitmaps, s
 each callback is cheap.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_right
 from collections import defaultdict, deque

@@ -1,7 +1,5 @@
 """Finds the times at which a run's jobs waited, and why."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Tells apart the functions of jobs that have no key, or whose cluster has no name."""
 
-from __future__ import annotations
-
 import linecache
 import sys
 from collections.abc import Callable, Iterator

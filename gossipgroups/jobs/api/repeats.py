@@ -1,7 +1,5 @@
 """Chooses the exceptions that are logged in full, so that an outage does not bury the log in tracebacks."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from traceback import walk_tb
 

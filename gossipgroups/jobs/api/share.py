@@ -1,7 +1,5 @@
 """The application's control over its running calls for shards or keys."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from gossipgroups.api.arguments import check_integer

@@ -1,7 +1,5 @@
 """Runs blocking code for an async job, without letting it outlast the job."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

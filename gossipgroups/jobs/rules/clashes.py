@@ -7,8 +7,6 @@ functions differ, so that neither another way to start a program nor an edit of 
 A claim without a fingerprint clashes with nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from hashlib import blake2b
 

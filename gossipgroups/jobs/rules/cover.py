@@ -23,8 +23,6 @@ She then takes over shard 5, and shard 0 if it waits on bob too. She stops cover
 Bob needs no support for this.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from math import inf
 

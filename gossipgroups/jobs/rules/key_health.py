@@ -8,8 +8,6 @@ The keys that are bad everywhere thus move at most once. In an outage of all mem
 that has no keys, or whose keys have not failed yet.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from math import inf
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Keeps a job's voluntary moves within `max_moves`. All nodes queue in the same order, without a leader."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from math import inf
 

@@ -8,8 +8,6 @@ The outage is over when any run on any member has passed its trial. The exceptio
 node, so its backoffs end at once, and its penalty a little later.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from math import inf
 

@@ -17,8 +17,6 @@ longer, the node stands back again at once. The next trial then lasts 16 s, and 
 successful start resets the wait to 1 s, and the trial to 4 s.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from math import inf
 

@@ -4,8 +4,6 @@ A claim says only which shards a node holds. The report is a record of its own, 
 exception, and each change of a claim would delay that claim's convergence. No rule about safety reads it.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 from typing import NamedTuple
 

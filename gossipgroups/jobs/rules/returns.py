@@ -8,8 +8,6 @@ A call that began after the run runs the job again, because it may come from a n
 must not be skipped.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from math import inf
 

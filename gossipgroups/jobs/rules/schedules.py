@@ -1,7 +1,5 @@
 """The schedules of periodic jobs. A *tick* is a time at which one is due, in milliseconds since the epoch."""
 
-from __future__ import annotations
-
 import re
 from abc import ABC, abstractmethod
 from collections.abc import Iterator

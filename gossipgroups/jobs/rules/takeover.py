@@ -8,8 +8,6 @@ A peer that returns brings back the claim that it had before its absence. Until 
 not show what runs on this side.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 
 from gossipgroups.jobs.rules.job import Job

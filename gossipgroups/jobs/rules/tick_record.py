@@ -1,7 +1,5 @@
 """The part of a claim that describes the ticks of a periodic job. Times are milliseconds since the epoch."""
 
-from __future__ import annotations
-
 from functools import lru_cache
 from struct import Struct
 from typing import NamedTuple

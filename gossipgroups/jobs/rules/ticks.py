@@ -9,8 +9,6 @@ tick costs two writes, however many callers there are. While an owner shows it, 
 stale. That record then says that no tick is due, or a newcomer that saw only it would repeat one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from math import inf
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """What a job needs to know about its node, apart from the claims."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from gossipgroups.jobs.rules.claimant import NodeConditions

@@ -1,7 +1,5 @@
 """Reads what has become of one job's runs on this node, for its report and for the rules about named keys."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from itertools import chain
 from math import inf

@@ -1,7 +1,5 @@
 """Explains why a job does not start, load or end on this node. `JobLog` reports the causes that last."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Connects the rules of a periodic job to its claim and its log."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 
 from gossipgroups.jobs.rules.claimant import Claimant

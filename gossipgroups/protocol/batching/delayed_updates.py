@@ -4,8 +4,6 @@ The application reads its own updates immediately, through `Memberships`. Succes
 coalesced, so that only the last is written.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from math import inf
 

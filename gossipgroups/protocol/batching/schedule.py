@@ -16,8 +16,6 @@ every 4.3 R on the probe clock. All nodes thus pause their renewals together, wh
 converge. The pause delays a ticket or its votes, but rarely both.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 from hashlib import blake2b
 from math import floor

@@ -12,8 +12,6 @@ recent trees go back twice `Config.settle_retry` per tree level. If none explain
 the current tree.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection
 from functools import partial

@@ -11,8 +11,6 @@ No event is emitted for a member that is restored by then. The report also waits
 of an unsuspected node's member.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 
 from gossipgroups.protocol.groups.epochs import epoch_of

@@ -4,8 +4,6 @@ If the local view catches up in time, the bitmap is applied as if it had just ar
 would have to request its subtree's acknowledgements again.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from gossipgroups.protocol.wire.messages import Scope

@@ -4,8 +4,6 @@ An entry is compared with the local view only after all registers in its datagra
 reported as converged only if that is true at the time of the report, which also completes its operation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from gossipgroups.config import Config

@@ -9,8 +9,6 @@ Pending group creations are restored too, because a new process has no tombstone
 afterwards that it reused an old epoch.
 """
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from gossipgroups.errors import GossipError, MemberAlreadyJoined

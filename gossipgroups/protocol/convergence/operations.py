@@ -11,8 +11,6 @@ The ack of a probe counts for the joins that were queued when it arrived. A read
 before it.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass

@@ -18,8 +18,6 @@ The pause after the loss of a node applies from `tracker.MIN_NODES_TO_SKIP_POLLS
 therefore tend to be reported together.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from math import inf
 

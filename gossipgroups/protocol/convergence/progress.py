@@ -1,7 +1,5 @@
 """The state of the rounds of convergence, which the tracker writes and the poller reads."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from math import inf
 

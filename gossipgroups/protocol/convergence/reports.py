@@ -8,8 +8,6 @@ The deadline is `Config.convergence_deadline`. A scope that has missed it stays 
 it with a new deadline.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from heapq import heappop, heappush
 from itertools import count, groupby

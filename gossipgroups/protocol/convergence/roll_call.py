@@ -18,8 +18,6 @@ The total work is quadratic in the number of leavers, so a hundred or more leave
 still reach `Config.leave_timeout`. These leavers then stop without a warning.
 """
 
-from __future__ import annotations
-
 from itertools import islice
 from math import inf
 

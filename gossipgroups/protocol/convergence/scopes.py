@@ -4,8 +4,6 @@ Its digest is the hash of the group's register. Its entries carry the group's pl
 recognise them by that digest.
 """
 
-from __future__ import annotations
-
 from gossipgroups.protocol.wire.messages import Scope
 
 _PREFIX = chr(0xD800)

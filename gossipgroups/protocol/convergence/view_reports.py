@@ -9,8 +9,6 @@ A busy process does not count as silent, nor does a node that has recently refut
 Only whole views are held. Events, operations, snapshots and jobs proceed, and peers see no difference.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Mapping
 from math import inf
 from typing import NamedTuple

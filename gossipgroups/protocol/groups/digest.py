@@ -4,8 +4,6 @@ Each bucket is the XOR of the hashes with its six-bit prefix, and the root is th
 is therefore independent of the order in which registers arrive.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Sequence
 

@@ -4,8 +4,6 @@ The epoch only increases, and the group exists while it is odd, so concurrent cr
 deletion ends every membership in its epoch, including concurrent joins.
 """
 
-from __future__ import annotations
-
 from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.registers import GroupRegister, successor
 

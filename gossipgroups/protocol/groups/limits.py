@@ -10,8 +10,6 @@ A membership record counts towards both a per-group and a global limit. These ar
 order, so an evicted key need not be remembered: no later arrival can make it eligible again.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable, Iterable
 from hashlib import blake2b

@@ -8,8 +8,6 @@ If a node's own register would be evicted, the node sets it *aside*: the registe
 the digest. The node can therefore keep running while its digest still matches those of its peers.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from itertools import chain

@@ -8,8 +8,6 @@ The failure detector never modifies membership records. A dead node's members di
 reappear unchanged if the node refutes its death.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from math import inf
 from types import MappingProxyType

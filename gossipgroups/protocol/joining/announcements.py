@@ -6,8 +6,6 @@ The same `Config.fanout` peers are therefore greeted every `Config.probe_timeout
 `Config.seed_interval`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from math import inf
 

@@ -9,8 +9,6 @@ of lost machines, a new partition would then heal slowly. In that state, each no
 of the latest deaths. Diverting the first ping instead would slow the healing of an old partition.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import islice
 from math import inf

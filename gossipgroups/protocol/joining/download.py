@@ -11,8 +11,6 @@ A download moves about 20 to 40 kB per round trip. On a link of at least 256 kbi
 over 40 kB transfers at most 2.5 times its size. A smaller state comes from up to two seeds at once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple
 

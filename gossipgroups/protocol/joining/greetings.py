@@ -11,8 +11,6 @@ starts no repair, echoes no unsolicited cookie, and answers only the `Buckets` o
 fills less than half a datagram does not extend that time, because it ends a reply or belongs to none.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from math import inf
 from typing import NamedTuple

@@ -11,8 +11,6 @@ ceil(n / `SEED_SEEKERS`) intervals. The interval is `lost_seed_interval`. A long
 lookup (`absences.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from math import ceil, inf
 

@@ -5,8 +5,6 @@ and charges it to the socket's send buffer meanwhile. A few hundred such datagra
 which the node cannot ack probes and is declared dead.
 """
 
-from __future__ import annotations
-
 from collections import deque
 
 from gossipgroups.protocol.ids import Address, Random

@@ -5,8 +5,6 @@ looks like a finished download under churn. A download that has not ended with e
 its peer for a `Padding` datagram, which is as large as any reply.
 """
 
-from __future__ import annotations
-
 from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.ids import NodeId
 

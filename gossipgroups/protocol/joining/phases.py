@@ -16,8 +16,6 @@ the local digest. A restarted seed therefore does not gossip the state that it d
 reached that seed first.
 """
 
-from __future__ import annotations
-
 from enum import Enum, auto
 
 

@@ -1,7 +1,5 @@
 """Remembers the pings to seeds, dead nodes and new peers, so that their answers can be recognised."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import NamedTuple
 

@@ -7,8 +7,6 @@ A listed host usually has two addresses, its *twins*: the default port for a dae
 cluster's own processes (`discovery/doors.py`). A node at either of them stands for the host.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Mapping
 
 from gossipgroups.protocol.groups.replica import Replica

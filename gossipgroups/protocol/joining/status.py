@@ -1,7 +1,5 @@
 """What a node knows about its own start, for the caller that decides when the start ends."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

@@ -4,8 +4,6 @@ Requests are tracked in a slot table, as in NFSv4.1 sessions (RFC 8881, section 
 slot only after its previous request has ended, so a request is new if its number is its slot's highest yet.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict, deque
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """One call of `ask`: its arguments, and the outcome for each recipient."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Sequence
 from dataclasses import dataclass, field
 from hashlib import blake2b

@@ -12,8 +12,6 @@ A window follows TCP's slow start and AIMD (RFC 5681), with two differences:
 - **All recipients share the initial window and the smallest,** because one call can ask all nodes at once.
 """
 
-from __future__ import annotations
-
 from math import inf
 
 from gossipgroups.protocol.wire.outbox import ROOM

@@ -29,8 +29,6 @@ time in a queue, that queue is therefore full while it has `MAX_UNSENT` requests
 that is not in the queue yet.
 """
 
-from __future__ import annotations
-
 from collections import Counter, OrderedDict, deque
 from collections.abc import Hashable, Iterator
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 Times are in caller time, not node time, because a call's timeout must include stalls of the process.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from math import inf
 

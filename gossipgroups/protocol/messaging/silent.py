@@ -6,8 +6,6 @@ not witnessed the death. Its seed sends it the records of those members, which i
 the node did not simply exit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 from itertools import islice
 

@@ -1,7 +1,5 @@
 """What a node remembers of an absent peer, and its form on the wire."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from math import inf

@@ -1,7 +1,5 @@
 """Builds and reads a node's reply to `AskAbsent`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 from itertools import accumulate

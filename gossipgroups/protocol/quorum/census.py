@@ -9,8 +9,6 @@ process has another key or is frozen, and may be running the jobs however many h
 host always answers, but is occupied too if another seed there sends datagrams under an unknown key.
 """
 
-from __future__ import annotations
-
 from collections.abc import Set as AbstractSet
 from typing import NamedTuple
 

@@ -10,8 +10,6 @@ An absent worker that was never outvoted may have handed its jobs to new process
 its exit shows that the sides are meeting again, so nothing starts until those processes have been found.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from math import inf
 

@@ -9,8 +9,6 @@ itself, because in a scale-down the other witnesses exit too.
   process on this machine whose watch is not open, because no firewall stands between the two.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, KeysView
 from dataclasses import dataclass, field
 from itertools import islice

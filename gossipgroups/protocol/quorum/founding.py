@@ -19,8 +19,6 @@ Once it has had a job, the other quorum rules keep its knowledge current, so the
 it stays founded only while it counts a majority. It checks that whenever the answer matters.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from math import inf
 

@@ -3,8 +3,6 @@
 That is its lease and its cleanup, which depend on its own settings. Each of its claims therefore carries it.
 """
 
-from __future__ import annotations
-
 from gossipgroups.config import Config
 from gossipgroups.protocol.quorum.lease import LEASE_PERIODS
 from gossipgroups.protocol.registers import MAX_COUNTER, decode_capabilities

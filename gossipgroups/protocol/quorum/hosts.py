@@ -1,7 +1,5 @@
 """Indexes the live nodes by host and by address, so that counting the voters need not visit every node."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, KeysView
 

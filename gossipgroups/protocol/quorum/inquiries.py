@@ -15,8 +15,6 @@ A node also keeps asking while it waits for a worker to which its own watch is n
 have seen that worker exit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from itertools import chain, filterfalse, islice

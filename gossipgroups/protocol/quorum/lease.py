@@ -15,8 +15,6 @@ for all voters while nearly none is silent, because a partition would fail some 
 suspicions. Otherwise the node pings the voters.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable
 from math import inf

@@ -3,8 +3,6 @@
 A live node is *present* unless it is known to have exited.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator
 from itertools import chain, filterfalse

@@ -3,8 +3,6 @@
 Only witnesses apply the quorum rules. Other nodes vote by acking pings, and pay nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from gossipgroups.config import Config

@@ -1,7 +1,5 @@
 """The results of the quorum rules: what a node's jobs may do, and what an operator must know."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from math import inf
 from types import MappingProxyType

@@ -1,7 +1,5 @@
 """Connects the quorum rules to each other, and to a node's failure detector."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from math import inf
 

@@ -1,7 +1,5 @@
 """Follows which live nodes could run a node's jobs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from gossipgroups.protocol.groups.replica import Replica

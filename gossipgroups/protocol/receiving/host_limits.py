@@ -5,8 +5,6 @@ costs only a lookup in a bounded table. The addresses of live nodes are exempt, 
 silence them.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from functools import lru_cache
 from itertools import islice

@@ -10,8 +10,6 @@ anyone. The reply is smaller than the request and does not reveal the cluster na
 Probes have their own drop reason, so that operators do not mistake them for traffic from misconfigured nodes.
 """
 
-from __future__ import annotations
-
 from gossipgroups.errors import BadPacket
 from gossipgroups.protocol.ids import WILDCARD_ID, Address, Peer
 from gossipgroups.protocol.token_bucket import TokenBucket

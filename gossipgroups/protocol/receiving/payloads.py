@@ -3,8 +3,6 @@
 Recent results are cached across all nodes in the process, so callers must not modify them.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import lru_cache
 

@@ -13,8 +13,6 @@ check.
 reports never count. A wildcard receiver counts only for seeds and dead nodes, never for live nodes.
 """
 
-from __future__ import annotations
-
 from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.ids import WILDCARD_ID, Address, NodeId
 from gossipgroups.protocol.stats import Stats

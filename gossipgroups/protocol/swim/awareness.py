@@ -8,8 +8,6 @@ that fails silently adds 1 per relay that sent no nack, or 1 if there were no re
 as does each stall that is longer than `Config.probe_timeout`.
 """
 
-from __future__ import annotations
-
 PROBE_ANSWERED = -1
 PROBE_UNANSWERED = 1
 NACK_MISSED = 1

@@ -11,8 +11,6 @@ If `BURST` ports on a host were reported within `REPORT_LIFETIME`, directly or i
   `Config.refused_timeout`.
 """
 
-from __future__ import annotations
-
 from gossipgroups.protocol.ids import Address
 
 BURST = 5

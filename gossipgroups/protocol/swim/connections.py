@@ -35,8 +35,6 @@ the last join of any node.
 at `MAX_BACKOFF`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from enum import Enum

@@ -8,8 +8,6 @@ The number of relays grows by `GROWTH` at most six times, and returns to normal 
 target's state is discarded when it acks directly or leaves, or after `DETOUR_TTL` without use.
 """
 
-from __future__ import annotations
-
 from itertools import islice
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Reasons for node status changes, collected on demand for logging. They do not affect the protocol."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Liveness checks of nodes that own a contested member id."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from math import inf
 

@@ -4,8 +4,6 @@ Nodes with equal live sets compute the same digest and assign the same index to 
 interpret each other's acknowledgement bitmaps.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, insort
 from functools import lru_cache
 

@@ -31,8 +31,6 @@ and until `QUIET_PERIODS` after any refutation. After that wait, a mass probe al
 probes under these two rules are at least half of `capped_silent_timeout` apart.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from math import inf
 

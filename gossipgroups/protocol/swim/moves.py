@@ -4,8 +4,6 @@ A new address may be advertised by a clone of a node's machine while the origina
 accepted only if the old address no longer responds.
 """
 
-from __future__ import annotations
-
 from gossipgroups.protocol.ids import NodeId, Peer
 from gossipgroups.protocol.swim.holder_checks import StartProbe
 from gossipgroups.protocol.swim.probe import Purpose

@@ -14,8 +14,6 @@ clock changes, r advances to at least the clock's current round. A new target th
 completed round is probed too.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 from hashlib import blake2b
 from math import floor, gcd, inf

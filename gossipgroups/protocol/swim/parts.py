@@ -5,8 +5,6 @@ config also disables the rest of Lifeguard: `awareness_limit=0`, `confirmations=
 `stall_tolerance` and `silent_timeout`.
 """
 
-from __future__ import annotations
-
 from enum import Enum, auto
 
 

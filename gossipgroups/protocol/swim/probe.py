@@ -8,8 +8,6 @@
 A probe only moves forward and completes once. `ACTIONS` gives the effect of each outcome.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from enum import Enum
 from typing import NamedTuple

@@ -4,8 +4,6 @@ If no ack arrives shortly before the timeout, the origin gets one nack to show t
 (Lifeguard, section IV.A). A late ack is still forwarded until the entry expires after one period.
 """
 
-from __future__ import annotations
-
 from gossipgroups.protocol.ids import Address, NodeId, Peer
 from gossipgroups.protocol.swim.probe import Relay
 from gossipgroups.protocol.wire.codec import pack_section

@@ -8,8 +8,6 @@ The bounds are `Config.probe_timeout_min` and `Config.probe_timeout`, which is a
 direct acks are sampled. The first sample becomes the mean, and half of it the deviation.
 """
 
-from __future__ import annotations
-
 from gossipgroups.config import Config
 
 MEAN_GAIN = 1 / 16

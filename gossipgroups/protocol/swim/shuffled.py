@@ -3,8 +3,6 @@
 Each pass visits every peer once in a new random order. A node starts one probe per period, at a random phase.
 """
 
-from __future__ import annotations
-
 from math import inf
 
 from gossipgroups.protocol.ids import NodeId, Random

@@ -4,8 +4,6 @@ Decoding checks types and sizes, and rejects extension types and non-canonical e
 `BadPacket`. Unknown section kinds are skipped for forward compatibility.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 import msgpack

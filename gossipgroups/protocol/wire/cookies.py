@@ -4,8 +4,6 @@ Unknown senders cost no memory. A cookie is bound to a node id and address. It e
 `COOKIE_SECONDS`, or when the issuing node stops.
 """
 
-from __future__ import annotations
-
 from hashlib import blake2b
 
 from gossipgroups.protocol.ids import Peer, Random, pack_address

@@ -5,8 +5,6 @@ number therefore identify a datagram uniquely, and the receiver id binds it to o
 protection relies on both properties.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from gossipgroups.protocol.ids import NODE_ID_BYTES, NodeId

@@ -12,8 +12,6 @@ they combine a random sender id with a sequence number. A forked or cloned proce
 its salts still differ because they are derived from fresh random bytes and the payload.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 from hashlib import blake2b
 from typing import Protocol

@@ -4,8 +4,6 @@ A sequence number is rejected if it was already seen or is at least `WINDOW` bel
 one number and `WINDOW` bits per sender, and no clock is needed.
 """
 
-from __future__ import annotations
-
 WINDOW = 1024
 """Reordering tolerance, counted in the sender's datagrams to all receivers."""
 _MASK = (1 << WINDOW) - 1

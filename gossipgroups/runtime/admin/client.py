@@ -3,8 +3,6 @@
 Commands import this module, so it must not import trio or the node runtime.
 """
 
-from __future__ import annotations
-
 import json
 import socket
 from collections.abc import Callable, Iterable

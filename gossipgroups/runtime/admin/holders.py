@@ -1,7 +1,5 @@
 """Reads from Linux's `/proc` which sockets another process holds, because a frozen process cannot say."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection, Iterator
 from contextlib import suppress

@@ -5,8 +5,6 @@ their numbers instead of listing `/proc/self/fd`, which macOS lacks. Such a list
 each entry, and so takes seconds beside a busy thread.
 """
 
-from __future__ import annotations
-
 import _socket  # gevent and eventlet replace the classes of `socket`
 import os
 import socket

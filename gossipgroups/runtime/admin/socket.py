@@ -17,8 +17,6 @@ logout or a login must not change which nodes they find:
 These functions perform disk I/O, so call them from worker threads.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

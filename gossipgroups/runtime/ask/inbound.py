@@ -4,8 +4,6 @@ There is no lock. Each side first records its intention and then reads the other
 notices a race between the start of a handler and its cancellation, or the handover of its shard.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Hashable
 from contextvars import ContextVar

@@ -4,8 +4,6 @@ A flood must neither fill the log nor mask other senders. A drop reason is there
 grows tenfold, and once a day per host. Hosts without a known node are also rate-limited.
 """
 
-from __future__ import annotations
-
 from gossipgroups.process.logs import logger
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.receiving.filter import ELSEWHERE, REPLAYED

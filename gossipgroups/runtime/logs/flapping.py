@@ -1,7 +1,5 @@
 """Warns about nodes that are declared dead again and again, although they keep running."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import NamedTuple
 

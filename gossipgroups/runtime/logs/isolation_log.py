@@ -4,8 +4,6 @@ The event `Isolated` would not do for this. A short gap in a pair's traffic caus
 a host that is cut off never get it, because they still hear each other.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from math import inf
 

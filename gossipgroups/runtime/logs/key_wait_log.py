@@ -1,7 +1,5 @@
 """Names the live nodes that a rotation waits for, and those with which a node no longer shares a key."""
 
-from __future__ import annotations
-
 from math import inf
 
 from gossipgroups.errors import name_list

@@ -5,8 +5,6 @@ Warnings are reserved for problems that need an operator. Most partitions and pa
 logging is enabled.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable, Sequence
 from dataclasses import fields

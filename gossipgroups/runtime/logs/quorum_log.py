@@ -1,7 +1,5 @@
 """Logs why a node's jobs wait, and publishes that in its statistics. No line concerns a single job."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable
 from math import inf

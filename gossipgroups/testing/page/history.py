@@ -1,7 +1,5 @@
 """Builds the page of a `History`, such as that of a failed schedule."""
 
-from __future__ import annotations
-
 from collections import Counter
 from html import escape
 from itertools import groupby

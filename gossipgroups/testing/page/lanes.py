@@ -1,7 +1,5 @@
 """Follows which hosts work on each shard. A single job counts as one shard."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple

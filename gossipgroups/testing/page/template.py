@@ -1,7 +1,5 @@
 """Assembles the self-contained page of a run from its template, style sheet and scripts."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from html import escape

@@ -1,7 +1,5 @@
 """A node's states over time, in the form that `run.js` plays."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

@@ -5,8 +5,6 @@ receiver drops what follows a gap. The simulation knows which segments are lost,
 runs only after a loss, and needs no estimate of the round-trip time.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 from functools import partial

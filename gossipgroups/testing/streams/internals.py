@@ -1,7 +1,5 @@
 """Connects simulated sockets to asyncio and trio. All private names that this needs are used here."""
 
-from __future__ import annotations
-
 import asyncio
 import selectors
 import socket

@@ -4,8 +4,6 @@ Each option that changes whether a call succeeds, fails or blocks is simulated o
 `TCP_NODELAY` and `IP_TOS`, only tune the speed, and are merely stored.
 """
 
-from __future__ import annotations
-
 import errno
 import operator
 import os

@@ -1,7 +1,5 @@
 """Makes the standard library and trio create simulated sockets, and describe the simulated host."""
 
-from __future__ import annotations
-
 import socket
 import threading
 from collections.abc import Callable

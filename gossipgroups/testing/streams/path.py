@@ -1,7 +1,5 @@
 """One direction of a simulated connection: the delivery of its segments, and its sender's timers."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from random import Random

@@ -1,7 +1,5 @@
 """The bytes that a program has written and its peer has not acknowledged, and their split into segments."""
 
-from __future__ import annotations
-
 from random import Random
 
 from gossipgroups.testing.streams.options import (

@@ -1,7 +1,5 @@
 """What the hosts' kernels share for simulated sockets: bound ports, timers, and the state of each machine."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator
 from functools import partial

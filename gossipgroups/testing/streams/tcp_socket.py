@@ -4,8 +4,6 @@ asyncio's own transports, servers and TLS run on it unchanged, and so do trio's 
 binds, listens and connects. After the handshake, a `Connection` carries its data.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import socket

@@ -1,7 +1,5 @@
 """trio's interface to a simulated socket."""
 
-from __future__ import annotations
-
 import errno
 import socket
 from collections.abc import Callable

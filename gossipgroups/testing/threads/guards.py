@@ -4,8 +4,6 @@
 such as that of a default argument. It cannot do the whole job, because Python removes it when it raises.
 """
 
-from __future__ import annotations
-
 import os
 import select
 import signal

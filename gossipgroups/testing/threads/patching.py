@@ -3,8 +3,6 @@
 Each stand-in calls the original in threads outside the simulation, so it is harmless wherever it is kept.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from functools import partial, wraps

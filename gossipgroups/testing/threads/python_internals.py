@@ -3,8 +3,6 @@
 Nothing is looked up on import, so that the other back ends work on every Python.
 """
 
-from __future__ import annotations
-
 import _signal  # type: ignore[import-not-found]
 import _socket
 import _thread

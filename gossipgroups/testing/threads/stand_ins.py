@@ -4,8 +4,6 @@ Only the lowest layer is replaced: events, conditions, timers, queues and execut
 function here receives the original as its first argument. `patching` installs them.
 """
 
-from __future__ import annotations
-
 import atexit
 import logging
 import os

@@ -1,7 +1,5 @@
 """Aborts a simulation whose virtual time stands still, and reports the stack that blocks it."""
 
-from __future__ import annotations
-
 import inspect
 import signal
 import threading

@@ -3,8 +3,6 @@
 Allowlists and source routing then treat both protocols alike.
 """
 
-from __future__ import annotations
-
 import socket
 import sys
 from contextlib import suppress

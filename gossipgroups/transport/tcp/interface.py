@@ -3,8 +3,6 @@
 `protocol/swim/connections.py` decides which connections to open and how to interpret their closure.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Protocol
 

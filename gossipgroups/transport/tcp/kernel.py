@@ -4,8 +4,6 @@ Coordinators in a process that bind the same host share one listener. When the l
 and its accepted connections close, which peers interpret as the process exiting.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import socket

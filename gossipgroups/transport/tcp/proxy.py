@@ -9,8 +9,6 @@ then counts an accepted connection here while `connect` runs. A quick handshake 
 a container on the same machine replies as quickly.
 """
 
-from __future__ import annotations
-
 import socket
 import sys
 from functools import cache

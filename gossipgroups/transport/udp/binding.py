@@ -1,7 +1,5 @@
 """Binds and configures kernel UDP sockets."""
 
-from __future__ import annotations
-
 import socket
 import sys
 from collections.abc import Iterable

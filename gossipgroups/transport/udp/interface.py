@@ -4,8 +4,6 @@ Datagrams are returned unmodified, even if empty or oversized. Network errors ne
 packet loss, which the protocol tolerates.
 """
 
-from __future__ import annotations
-
 import socket
 from functools import lru_cache
 from typing import Protocol

@@ -4,8 +4,6 @@ The kernel reports an earlier datagram's error on the next, unrelated socket cal
 retried, so that the current datagram is not lost.
 """
 
-from __future__ import annotations
-
 import errno
 import socket
 import struct

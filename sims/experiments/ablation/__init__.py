@@ -7,8 +7,6 @@ jobs.py        the scenario of jobs
 stubs.py       disables a mechanism
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass

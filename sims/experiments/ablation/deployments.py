@@ -1,7 +1,5 @@
 """Scenarios in preformed clusters. The small ones have the downloads or the rounds of a large one."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 from math import inf

@@ -1,7 +1,5 @@
 """Scenarios with floods of hosted members."""
 
-from __future__ import annotations
-
 from gossipgroups.protocol.groups.rules import Create, Join
 from gossipgroups.protocol.ids import CLAIM_GROUPS
 from sims.engine import Simulation

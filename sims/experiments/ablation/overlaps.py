@@ -1,7 +1,5 @@
 """Scenarios that tell apart the mechanisms that batch changes, and the rules that complete a join."""
 
-from __future__ import annotations
-
 from itertools import count
 from statistics import fmean
 

@@ -1,7 +1,5 @@
 """The situations that the mechanisms exist for. Each takes a cluster size and a seed, and returns a cost."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from statistics import fmean
 

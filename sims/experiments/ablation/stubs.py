@@ -4,8 +4,6 @@ A stub that has no effect would make a mechanism look useless, so each way in wh
 error: a compiled caller, a renamed function, and one that the scenario never calls.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

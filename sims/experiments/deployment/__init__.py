@@ -1,7 +1,5 @@
 """Callbacks, starts and traffic while the nodes of a large cluster are being replaced."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import asdict
 from typing import TYPE_CHECKING

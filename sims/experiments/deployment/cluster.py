@@ -1,7 +1,5 @@
 """A preformed cluster whose nodes are replaced at a steady rate, and the measurement of its callbacks."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """How long shards are idle when all nodes of a large cluster share a job, and some crash or are replaced."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import asdict
 from typing import TYPE_CHECKING

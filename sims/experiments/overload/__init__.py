@@ -6,8 +6,6 @@ run.py       one overload scenario
 results.py   tables and plot
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from sims.experiments.experiment import Experiment, Scale

@@ -7,8 +7,6 @@ Its datagrams depart after c seconds.
 A process on a dedicated machine is thus throttled independently, while processes on a shared machine compete.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from gossipgroups.config import Config

@@ -7,8 +7,6 @@ A cluster is quiet from the first of `HOLD` consecutive seconds in which:
 - traffic is at most `MAX_TRAFFIC_RATIO` times the idle rate.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Tables and plot for the overload experiment."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 

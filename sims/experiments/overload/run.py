@@ -4,8 +4,6 @@ CPU supply is a fraction of the nodes' idle demand, so at 0.1 they cannot even k
 Machines run at full speed before and after the overload.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from math import log

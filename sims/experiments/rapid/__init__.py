@@ -1,7 +1,5 @@
 """Rapid (Suresh et al., ATC 2018): the paper's bootstrap and fault experiments on 1,000 nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from statistics import median
 from typing import TYPE_CHECKING

@@ -3,8 +3,6 @@
 A case fully determines its rows. Each row contains one value, so totals and time series fit in one file.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from statistics import median

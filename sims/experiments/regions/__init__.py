@@ -5,8 +5,6 @@ run.py      the scenarios for one cluster
 results.py  tables and plot
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Tables and plot for the regions experiment."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from statistics import fmean
 from typing import TYPE_CHECKING

@@ -4,8 +4,6 @@ A case fully determines its rows. The cluster starts without loss before measure
 same columns, which are empty where they do not apply.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 

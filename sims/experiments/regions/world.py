@@ -3,8 +3,6 @@
 Machines are assigned to regions round-robin. A link's conditions depend only on the regions of its endpoints.
 """
 
-from __future__ import annotations
-
 from gossipgroups.testing.latency import LogNormal, Uniform
 from gossipgroups.testing.medium import Line
 from sims.engine import Simulation

@@ -1,7 +1,5 @@
 """The sections of the benchmark. Each is a module of this package, whose `measure` yields its rows."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

@@ -1,7 +1,5 @@
 """The caller's CPU time per request, through a transport and with plain httpx2, against instant servers."""
 
-from __future__ import annotations
-
 import asyncio
 import resource
 from collections.abc import Callable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Changes among three nodes, of which two watch. Nobody watches Redis, because tooz would only poll it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The CPU time of each command until its first output. Serf's agent is alone."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 

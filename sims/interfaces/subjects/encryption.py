@@ -1,7 +1,5 @@
 """The same traffic in a cluster with a key and in one without. Both run at the same time."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable, Iterator

@@ -3,8 +3,6 @@
 Pairs of nodes run on a simulated network, so the figures cover all work except socket I/O.
 """
 
-from __future__ import annotations
-
 import time
 import tracemalloc
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator

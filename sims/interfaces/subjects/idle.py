@@ -1,7 +1,5 @@
 """The CPU time of one process in an idle second. All clusters run at the same time."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack

@@ -3,8 +3,6 @@
 valgrind counts them, so the machine's load does not matter, and each program runs once.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -4,8 +4,6 @@ The floor divides the parts by kinship's rendezvous hashing in each member, and 
 member's share of asyncio tasks.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import defaultdict

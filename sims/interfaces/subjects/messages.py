@@ -1,7 +1,5 @@
 """Asks beside Redis's publish and subscribe. One subscriber stands in for all hosted members."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager

@@ -1,7 +1,5 @@
 """Concurrent asks of one node, beside one ask. Time is virtual, so the machine's load does not matter."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

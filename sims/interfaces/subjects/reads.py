@@ -1,7 +1,5 @@
 """Reads of a group through each interface, and the choice of an owner."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
 from functools import partial

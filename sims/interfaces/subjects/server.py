@@ -1,7 +1,5 @@
 """What `Server` adds to uvicorn, and what its seal adds to a call. The application does nothing."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """The CPU time of simulations, beside the time that they simulate, or beside another tool."""
 
-from __future__ import annotations
-
 import resource
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The CPU time from the start of a process until it has joined a group."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

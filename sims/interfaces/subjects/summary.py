@@ -1,7 +1,5 @@
 """The rows of other sections that the manual shows first."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack
 

@@ -1,7 +1,5 @@
 """The web endpoints, beside applications that only serialise the same output."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import aclosing

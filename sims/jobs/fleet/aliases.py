@@ -1,7 +1,5 @@
 """Second addresses that lead to a machine, although its node advertises only the first."""
 
-from __future__ import annotations
-
 from gossipgroups.protocol.ids import Address
 from gossipgroups.testing.translation import FIRST_EPHEMERAL_PORT, Translation
 

@@ -3,8 +3,6 @@
 The constants repeat the manual instead of importing the library's, so that changing a rule fails a check.
 """
 
-from __future__ import annotations
-
 from math import ceil
 
 from sims.jobs.fleet.cases import FleetCase, Leave

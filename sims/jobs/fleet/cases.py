@@ -1,7 +1,5 @@
 """Describes a fleet that keeps replacing its machines, and draws such cases by seed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from itertools import pairwise

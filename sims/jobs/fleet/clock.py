@@ -4,8 +4,6 @@ trio has one clock per run and no public way to add another, so this module repl
 its heap of deadlines. Code uses the machine's clock while `is_on_machine` is set.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextvars import ContextVar
 from math import inf, nextafter

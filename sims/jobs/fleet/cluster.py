@@ -1,7 +1,5 @@
 """Plays a fleet case through the public API, as Kubernetes would, and records what each machine saw."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import closing, nullcontext, suppress
 from dataclasses import dataclass, field

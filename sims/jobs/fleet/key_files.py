@@ -1,7 +1,5 @@
 """A key file for each slot of a fleet, which rotation steps reach at different times."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from tempfile import TemporaryDirectory
 

@@ -1,7 +1,5 @@
 """Computes the measures of the fleet search from the history of a played case."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from itertools import pairwise
 from math import inf

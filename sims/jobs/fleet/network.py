@@ -1,7 +1,5 @@
 """A simulated network whose names resolve through caching name servers."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence
 from random import Random

@@ -1,7 +1,5 @@
 """What default jobs promise under network faults, in the terms of `plain.bounds`. Times are in seconds."""
 
-from __future__ import annotations
-
 from sims.jobs.network.cases import End, NetworkCase, Start
 from sims.jobs.plain.bounds import LEASE_PERIODS, handover, held, reunion
 from sims.jobs.plain.cases import Work

@@ -4,8 +4,6 @@ A letter names a host, and the first process on it. Its capital names a second p
 The first process on a host in `SEEDS` is a daemon, which has no jobs. All other processes are workers.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import cache
 

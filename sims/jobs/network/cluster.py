@@ -1,7 +1,5 @@
 """Plays a schedule of network faults through the public API."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field, fields, replace

@@ -1,7 +1,5 @@
 """Draws a case by seed: first the cluster, then the steps, and then what is special about each machine."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from random import Random

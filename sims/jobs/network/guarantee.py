@@ -4,8 +4,6 @@ Each assumption is judged from the true history, never from what the nodes belie
 repeats their names, so change one only together with the manual.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from itertools import pairwise
 

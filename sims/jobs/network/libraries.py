@@ -1,7 +1,5 @@
 """Gives a simulated process the code of the checkout, or that of the previous release."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from importlib import import_module
 from typing import Any

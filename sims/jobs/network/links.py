@@ -1,7 +1,5 @@
 """Records which hosts could really reach each other, so that no measure relies on what the nodes believed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import pairwise
 from math import inf

@@ -3,8 +3,6 @@
 A dimension is left out only where the manual says that it ends the case's promise of progress.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from random import Random
 from typing import Any

@@ -1,7 +1,5 @@
 """Computes the measures of the search for network faults from the history of a played case."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from math import inf

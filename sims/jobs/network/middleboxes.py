@@ -1,7 +1,5 @@
 """Adds port forwarding and firewalls to the simulated network, and keepalives to its TCP connections."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from math import inf

@@ -1,7 +1,5 @@
 """Describes two concurrent runs of a shard, and the hazards of the real world that were present."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import cached_property
 

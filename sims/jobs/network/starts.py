@@ -1,7 +1,5 @@
 """Judges from the true history what a new caller could know, and whether the listed hosts misled it."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from sims.jobs.network.bounds import hold_time, time_to_be_found

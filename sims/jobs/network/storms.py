@@ -1,7 +1,5 @@
 """Draws random steps, during which only safety is promised."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import permutations
 from random import Random

@@ -1,7 +1,5 @@
 """The cases of the search of periodic jobs, and how a seed draws one."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from random import Random
 from typing import Literal

@@ -1,7 +1,5 @@
 """The guarantee of docs/jobs.md#periodic-jobs, as measures of a trial."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import combinations
 

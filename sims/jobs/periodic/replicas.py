@@ -1,7 +1,5 @@
 """Replicas of a program with periodic work, and a record of each run of that work."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable

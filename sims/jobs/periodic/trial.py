@@ -1,7 +1,5 @@
 """Plays a case of a periodic job."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable
 from dataclasses import dataclass, field
 from math import inf

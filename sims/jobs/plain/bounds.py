@@ -3,8 +3,6 @@
 The constants repeat the manual instead of importing the library's, so that changing a rule fails a check.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from math import ceil
 

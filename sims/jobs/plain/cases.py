@@ -1,7 +1,5 @@
 """Describes a cluster, its jobs and its faults for the availability search, and draws such cases by seed."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field, fields, replace
 from itertools import count

@@ -1,7 +1,5 @@
 """Plays a case of the availability search through the public API, and records what ran when."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Collection
 from contextvars import ContextVar

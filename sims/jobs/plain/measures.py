@@ -1,7 +1,5 @@
 """Computes the measures of the availability search from the history of a played case."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise
 from math import inf

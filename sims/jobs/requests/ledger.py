@@ -1,7 +1,5 @@
 """Records the requests of one schedule, and the guarantees that they break."""
 
-from __future__ import annotations
-
 import time
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """The application of the search for requests, for trio or asyncio and for threads."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

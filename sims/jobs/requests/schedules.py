@@ -1,7 +1,5 @@
 """Draws the schedule of a seed, and plays it in one back end."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass

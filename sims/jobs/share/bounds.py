@@ -1,7 +1,5 @@
 """What a `Share` promises, in the terms of `plain.bounds`. Times are in seconds."""
 
-from __future__ import annotations
-
 from math import ceil
 
 from sims.jobs.plain import bounds as plain

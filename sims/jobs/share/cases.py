@@ -1,7 +1,5 @@
 """Adds slow loads, `max_moves`, drains and changes of weight to the cases of the availability search."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from random import Random
 

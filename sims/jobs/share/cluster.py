@@ -1,7 +1,5 @@
 """Plays a case in which every member has a `Share`, and records the loads, drains and readiness."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import replace

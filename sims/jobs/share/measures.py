@@ -1,7 +1,5 @@
 """Computes the measures of the availability search for a case with a `Share`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from math import inf
 

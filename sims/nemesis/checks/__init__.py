@@ -1,7 +1,5 @@
 """The guarantees. Each is a function whose docstring states it, and which yields its violations."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 from sims.nemesis.checks import jobs, membership, processes, quorum, requests, settling, ticks

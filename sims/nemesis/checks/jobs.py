@@ -1,7 +1,5 @@
 """The guarantees of docs/jobs.md."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import combinations, pairwise, product
 

@@ -1,7 +1,5 @@
 """The guarantees of docs/concepts.md. A member's value is its writer's id and the operation's number."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import pairwise, product
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """What an operator sees of the workers. The stops and logs of the old release are not judged."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Iterator
 

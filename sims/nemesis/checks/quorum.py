@@ -1,7 +1,5 @@
 """What jobs without a majority lease guarantee under network faults. Times are those of `Config.lan()`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import combinations, pairwise
 from math import inf

@@ -1,7 +1,5 @@
 """The guarantees of docs/messages.md."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from sims.nemesis.history import SLACK, THREAD_DELAY, History, Request, Run, Violation

@@ -1,7 +1,5 @@
 """The state that must follow once faults and changes have stopped."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import product
 from math import inf

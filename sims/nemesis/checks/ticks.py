@@ -1,7 +1,5 @@
 """The guarantee of docs/jobs.md#periodic-jobs."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from itertools import combinations, pairwise

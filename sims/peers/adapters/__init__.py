@@ -1,7 +1,5 @@
 """One adapter per system. A worker imports only its own, because kinship may have another interpreter."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Protocol
 

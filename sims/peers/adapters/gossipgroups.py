@@ -1,7 +1,5 @@
 """Runs a gossipgroups coordinator. Membership of one group stands for membership of the cluster."""
 
-from __future__ import annotations
-
 import os
 import threading
 import time

@@ -4,8 +4,6 @@ Changes are read from the agent's log, which shows them immediately. Event handl
 them a second later, because the agent coalesces events. User events are sent with coalescing disabled.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

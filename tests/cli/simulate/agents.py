@@ -1,7 +1,5 @@
 """Programs for `gossipgroups simulate --program`. They know nothing of the simulator."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

@@ -1,7 +1,5 @@
 """Tests for `gossipgroups simulate`. `tests/sims/test_run.py` covers what it shares with `sims run`."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

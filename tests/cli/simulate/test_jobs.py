@@ -1,7 +1,5 @@
 """Tests for the idle time, overlap and moves of scripted runs."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

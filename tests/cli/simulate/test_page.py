@@ -1,7 +1,5 @@
 """Tests for the page of a simulated run or a failed schedule, in a real browser."""
 
-from __future__ import annotations
-
 import json
 import re
 

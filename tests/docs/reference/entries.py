@@ -1,7 +1,5 @@
 """Reads the signature, the text and the members of each public name from the source."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field

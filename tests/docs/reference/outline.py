@@ -1,7 +1,5 @@
 """The order of the reference: its pages, and the names under each task."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 

@@ -1,7 +1,5 @@
 """Writes the entries of the reference as Markdown."""
 
-from __future__ import annotations
-
 import re
 import textwrap
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The fixtures that the tests of this folder share."""
 
-from __future__ import annotations
-
 import pytest
 
 from sims.harness.coordinators import open_coordinators

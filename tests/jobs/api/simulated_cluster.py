@@ -1,7 +1,5 @@
 """A cluster that runs jobs on a simulated network, in trio or in asyncio."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import Counter

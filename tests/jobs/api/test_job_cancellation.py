@@ -1,7 +1,5 @@
 """Cancelling a job interacts correctly with the end, the nurseries and the interrupts of its event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import uuid

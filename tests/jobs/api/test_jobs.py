@@ -1,7 +1,5 @@
 """Jobs and shards on a simulated network, with each test run in trio and in asyncio."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from contextlib import nullcontext

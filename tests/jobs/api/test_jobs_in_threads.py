@@ -1,7 +1,5 @@
 """`start_in_one` and `start_shards` run jobs in threads, on real sockets."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """`ask_owner` in virtual time: nested requests, hung keys, refusals, and the causes of failures."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager, suppress
 from functools import partial

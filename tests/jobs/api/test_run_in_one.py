@@ -1,7 +1,5 @@
 """`run_in_one` runs a job on one member at a time, with failover."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

@@ -1,7 +1,5 @@
 """A run that outlasts its coordinator's stop keeps its claim. The exit of a process is in `test_exit.py`."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import threading

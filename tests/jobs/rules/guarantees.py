@@ -1,7 +1,5 @@
 """The guarantees of jobs and shards, as checks on a played schedule, and the cases that they are tried on."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hypothesis import strategies as st

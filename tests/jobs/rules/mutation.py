@@ -1,7 +1,5 @@
 """Removes a rule from the library for one test, to show that a property depends on it."""
 
-from __future__ import annotations
-
 import inspect
 from textwrap import dedent
 

@@ -1,7 +1,5 @@
 """Plays a fault schedule against an application that runs jobs, and records when each job really ran."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from contextlib import AsyncExitStack, asynccontextmanager, suppress

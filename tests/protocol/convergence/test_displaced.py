@@ -1,7 +1,5 @@
 """A running member never appears to leave because an older process's state superseded its record."""
 
-from __future__ import annotations
-
 import os
 from itertools import product
 from unittest.mock import Mock

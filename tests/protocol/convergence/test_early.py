@@ -1,7 +1,5 @@
 """Acknowledgement bitmaps that arrive before their view are merged and buffered for a limited time."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """Operations execute in order, wait for member id probes, and complete once their events are emitted."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossipgroups.errors import CoordinatorClosed, GroupAlreadyExists, MemberAlreadyJoined, MemberNotJoined

@@ -1,7 +1,5 @@
 """A group's events are ordered, carry the correct reasons, and reproduce its last reported view."""
 
-from __future__ import annotations
-
 from math import inf
 
 import pytest

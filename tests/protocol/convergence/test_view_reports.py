@@ -1,7 +1,5 @@
 """Machines that are lost together leave in one view, and no other change waits."""
 
-from __future__ import annotations
-
 from math import inf
 
 import pytest

@@ -1,7 +1,5 @@
 """Floods of registers, for the tests of size limits."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from gossipgroups.protocol.node import Node

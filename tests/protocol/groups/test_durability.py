@@ -1,7 +1,5 @@
 """A join stays in effect until a node that observed it removes the member."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

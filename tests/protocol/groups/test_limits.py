@@ -3,8 +3,6 @@
 Replicas are compared with a naive model of the documented eviction rule.
 """
 
-from __future__ import annotations
-
 import logging
 import random
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Which remote changes remove a local member from its group, and which do not."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

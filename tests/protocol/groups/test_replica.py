@@ -1,7 +1,5 @@
 """The replica's CRDT merge, its digest and its derived views."""
 
-from __future__ import annotations
-
 import random
 from functools import reduce
 from operator import xor

@@ -1,7 +1,5 @@
 """Group epochs and commands: the registers that each command writes, or the error that it raises."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

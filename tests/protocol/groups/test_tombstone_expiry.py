@@ -1,7 +1,5 @@
 """Tombstone classification, ageing and expiry."""
 
-from __future__ import annotations
-
 from math import inf
 
 import pytest

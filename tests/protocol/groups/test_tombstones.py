@@ -1,7 +1,5 @@
 """Tombstones are local: they are excluded from digests and state transfers, and sent on demand."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossipgroups.config import Config

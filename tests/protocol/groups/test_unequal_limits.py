@@ -1,7 +1,5 @@
 """Nodes with different limits never converge, but their repair traffic stays rate limited."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossipgroups.protocol.groups.limits import LIMITS, Limits

@@ -1,7 +1,5 @@
 """Harnesses for a messenger whose peers are scripted by the test."""
 
-from __future__ import annotations
-
 from math import inf
 
 from gossipgroups.config import Config

@@ -1,7 +1,5 @@
 """Which datagrams reach a handler, on complete nodes."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """At-most-once delivery, the reply cache, and the size of all tables."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sized
 from math import inf

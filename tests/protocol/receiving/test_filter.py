@@ -1,7 +1,5 @@
 """A datagram takes effect at most once, and only at the node instance that it was addressed to."""
 
-from __future__ import annotations
-
 import random
 from itertools import count
 

@@ -1,7 +1,5 @@
 """Replies to cross-cluster diagnostic probes are authenticated and limited in size and rate."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Validation of genuine and forged ICMP port unreachable reports."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Lifeguard's local health score and timeout multiplier."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

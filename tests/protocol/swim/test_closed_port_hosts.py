@@ -1,7 +1,5 @@
 """Crash detection when a host rate-limits ICMP port unreachable errors."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossipgroups.protocol.ids import Address

@@ -1,7 +1,5 @@
 """The TCP connection ring and its effect on failure detection."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from random import Random
 

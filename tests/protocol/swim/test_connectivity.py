@@ -1,7 +1,5 @@
 """Connectivity is stable only after a sustained period of incoming traffic."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """How the failure detector turns evidence into status changes and gossip."""
 
-from __future__ import annotations
-
 from math import inf
 
 import pytest

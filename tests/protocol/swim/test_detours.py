@@ -1,7 +1,5 @@
 """Relay selection for nodes that only one peer can reach."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 

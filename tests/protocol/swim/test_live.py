@@ -1,7 +1,5 @@
 """The live set's ordering, digest and indices."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """The coordinated probe schedule and its shared clock."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Callable
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """The failure detector with optional features disabled, which reduces it to plain SWIM."""
 
-from __future__ import annotations
-
 from collections import Counter
 from itertools import pairwise
 from random import Random

@@ -1,7 +1,5 @@
 """Direct and indirect probes, adaptive timeouts, and replies to peers."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 from itertools import pairwise

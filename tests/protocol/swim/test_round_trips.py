@@ -1,7 +1,5 @@
 """The adaptive ack timeout."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

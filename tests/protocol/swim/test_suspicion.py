@@ -1,7 +1,5 @@
 """Suspicion timeouts shrink with independent confirmations and closed-port reports."""
 
-from __future__ import annotations
-
 from math import inf, log10
 
 import pytest

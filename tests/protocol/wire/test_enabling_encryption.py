@@ -1,7 +1,5 @@
 """Enabling and disabling encryption in a running cluster, one node at a time."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Collection, Sequence
 

@@ -1,7 +1,5 @@
 """Encrypted clusters: normal operation, key rotation and rejection of unauthenticated traffic."""
 
-from __future__ import annotations
-
 import os
 import random
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The outbox: coalescing, piggybacking, sequence numbers and the anti-amplification limit."""
 
-from __future__ import annotations
-
 from functools import partial
 from itertools import pairwise
 

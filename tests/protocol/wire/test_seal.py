@@ -1,7 +1,5 @@
 """Datagram tagging and encryption."""
 
-from __future__ import annotations
-
 import hashlib
 import random
 from collections.abc import Callable

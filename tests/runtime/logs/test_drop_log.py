@@ -1,7 +1,5 @@
 """Attribution and rate limiting in the logs of dropped datagrams and exceeded limits."""
 
-from __future__ import annotations
-
 import logging
 
 import pytest

@@ -1,7 +1,5 @@
 """Checks what every experiment's plot must have."""
 
-from __future__ import annotations
-
 from matplotlib.colors import to_hex
 from matplotlib.lines import Line2D
 

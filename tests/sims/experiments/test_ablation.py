@@ -1,7 +1,5 @@
 """Tests of the ablation experiment: a mechanism is really disabled, or the run fails."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from statistics import median

@@ -1,7 +1,5 @@
 """Small-scale tests of the churn experiment."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Small-scale tests of the convergence experiment."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import pytest

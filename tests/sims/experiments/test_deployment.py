@@ -1,7 +1,5 @@
 """The quick form of the deployment experiment, and the same run with the costs of a large cluster."""
 
-from __future__ import annotations
-
 import pytest
 from click.testing import CliRunner
 

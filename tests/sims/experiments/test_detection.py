@@ -1,7 +1,5 @@
 """Small-scale tests of the detection experiment."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from gossipgroups.config import PRESETS

@@ -1,7 +1,5 @@
 """Tests for the experiment runner: output files, resumption and the command line."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

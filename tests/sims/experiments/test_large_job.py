@@ -1,7 +1,5 @@
 """Tests of the experiment with a large job, scaled down to eight nodes."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

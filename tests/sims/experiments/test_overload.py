@@ -1,7 +1,5 @@
 """Tests for the overload experiment's CPU model, recovery criteria and scenarios."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """Small-scale tests of the partition experiment."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Small-scale tests of the experiment that compares predictions with measurements."""
 
-from __future__ import annotations
-
 import pytest
 
 from sims.experiments.experiment import Row, Scale

@@ -1,7 +1,5 @@
 """Tests of the Rapid experiment, scaled down to twelve nodes with two faulty ones."""
 
-from __future__ import annotations
-
 from functools import cache
 
 import pytest

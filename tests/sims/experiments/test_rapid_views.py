@@ -1,7 +1,5 @@
 """Tests of `sims.experiments.rapid --views`, scaled down to eight nodes."""
 
-from __future__ import annotations
-
 import pytest
 
 from sims.experiments.experiment import Scale

@@ -1,7 +1,5 @@
 """Small-scale tests of the regions experiment."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from importlib import import_module
 from itertools import combinations

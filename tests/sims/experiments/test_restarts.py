@@ -1,7 +1,5 @@
 """Small-scale tests of the restarts experiment."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Small-scale tests of the SWIM experiment."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

@@ -1,7 +1,5 @@
 """Small-scale tests of the capability updates experiment."""
 
-from __future__ import annotations
-
 from statistics import median
 
 import pytest
