@@ -19,7 +19,8 @@ def run_without(packages: set[str], code: str):
 
 
 def assert_names_extra(output: str, extra: str) -> None:
-    last_line = output.splitlines()[-1]
+    # Python adds a note to an error that a lazy import raises.
+    *_, last_line = (line for line in output.splitlines() if not line.startswith("lazy import of"))
     assert f"the extra '{extra}'" in last_line
     assert f"pip install '.[{extra}]'" in last_line
 

@@ -1,10 +1,14 @@
 """Runs the application's `on_ready` function once a start has finished, possibly in the background."""
 
+__lazy_modules__ = ["asyncio", "gossipgroups.api.asyncio_bridge"]  # threads and trio need no asyncio
+
+import asyncio
 import inspect
 from collections.abc import Callable, Iterator
 from concurrent.futures import CancelledError
 from contextlib import contextmanager
 
+from gossipgroups.api.asyncio_bridge import result_of
 from gossipgroups.api.callables import needs_event_loop
 from gossipgroups.api.exit import draining
 from gossipgroups.errors import CoordinatorClosed, InvalidValue
@@ -50,10 +54,6 @@ def run_in_thread(handle: NodeHandle, call: Callable[[], object]) -> None:
 
 async def run_in_asyncio(handle: NodeHandle, call: Callable[[], object]) -> None:
     """Wait until the run is ready, make the call and await its result."""
-    import asyncio  # noqa: PLC0415 - threads need no asyncio
-
-    from gossipgroups.api.asyncio_bridge import result_of  # noqa: PLC0415
-
     with _stop_on_error(handle):
         await result_of(handle.ready)
         if inspect.isawaitable(result := call()):

@@ -3,7 +3,11 @@
 A rich table would take seconds for 10,000 rows.
 """
 
+__lazy_modules__ = ["rich.cells"]  # aSCII needs no rich
+
 from collections.abc import Sequence
+
+from rich.cells import cell_len
 
 from gossipgroups.formatting.text import printable
 
@@ -29,8 +33,6 @@ def _align(cells: Sequence[str], encoding: str, *, is_number: bool) -> list[str]
     if text.isascii() and text.isprintable():
         width = max(map(len, cells))
         return [pad(cell, width) for cell in cells]
-
-    from rich.cells import cell_len  # noqa: PLC0415  (ASCII needs no rich)
 
     escaped = [printable(cell).encode(encoding, "backslashreplace").decode(encoding) for cell in cells]
     widths = list(map(cell_len, escaped))

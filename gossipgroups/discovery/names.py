@@ -1,10 +1,13 @@
 """Resolves host names. A name that does not resolve in time yields no addresses rather than an error."""
 
+__lazy_modules__ = ["idna"]  # it comes with trio
+
 import contextlib
 import ipaddress
 import socket
 from collections.abc import Awaitable, Callable, Sequence
 
+import idna
 import trio
 
 from gossipgroups.discovery.threads import run_in_thread
@@ -33,8 +36,6 @@ async def system_lookup(name: str) -> list[str]:
 
 
 def _getaddrinfo(name: str) -> list[str]:
-    import idna  # noqa: PLC0415 - comes with trio
-
     # IDNA 2008, as in trio. The standard library's IDNA 2003 maps some names to a different host.
     encoded = name.encode() if name.isascii() else idna.encode(name, uts46=True)
     answers = native("socket").getaddrinfo(encoded, None, type=socket.SOCK_DGRAM)

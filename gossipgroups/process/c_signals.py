@@ -1,5 +1,8 @@
 """The operations on signals that Python offers only in C. Each does nothing where its function is missing."""
 
+__lazy_modules__ = ["ctypes"]  # some builds of Python lack it
+
+import ctypes
 import os
 import signal
 from collections.abc import Callable
@@ -20,8 +23,6 @@ def address_of_handler(number: int) -> int | None:
 @cache
 def _load_getsig() -> Callable[[int], int | None]:
     try:
-        import ctypes  # noqa: PLC0415 - some builds of Python lack it
-
         return ctypes.PYFUNCTYPE(ctypes.c_void_p, ctypes.c_int)(("PyOS_getsig", ctypes.pythonapi))
     except ImportError, AttributeError:
         return lambda number: None
@@ -33,8 +34,6 @@ def raise_after_exit(number: int) -> None:
     `atexit` runs too early for that. `__cxa_atexit`, of the Itanium C++ ABI, can pass an argument to `raise`.
     """
     with suppress(ImportError, AttributeError, OSError, TypeError):
-        import ctypes  # noqa: PLC0415
-
         libc = ctypes.CDLL(None)
         libc["__cxa_atexit"](libc["raise"], ctypes.c_void_p(number), None)
 
@@ -63,8 +62,6 @@ _held_until_the_end: ContextVar[_CallWhenReleased] = ContextVar("gossipgroups.en
 
 def _prepare_default(number: int) -> Callable[[], object]:
     """Return a function that restores a signal's default action, in any thread and without any module."""
-    import ctypes  # noqa: PLC0415
-
     return partial(ctypes.pythonapi["PyOS_setsig"], int(number), None)
 
 

@@ -7,6 +7,8 @@ Green locks are unsafe across native threads. The two sides therefore share only
 held across a green switch, and a native thread reaches green ones only through their `Hub`.
 """
 
+__lazy_modules__ = ["outcome"]  # it comes with trio
+
 import builtins
 import os
 import sys
@@ -21,6 +23,8 @@ from importlib.util import find_spec
 from math import inf
 from types import MethodType, ModuleType
 from typing import TYPE_CHECKING, Any
+
+from outcome import capture
 
 from gossipgroups.process.clocks import monotonic
 
@@ -306,8 +310,6 @@ def call_in_application[T](function: Callable[[], T]) -> T:
     hub = application_hub.get()
     if hub is None:
         return function()
-    from outcome import capture  # noqa: PLC0415 - comes with trio
-
     outcomes = native("queue").SimpleQueue()
     hub.spawn(lambda: outcomes.put(capture(function)))
     result: T = outcomes.get().unwrap()

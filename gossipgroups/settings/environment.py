@@ -1,10 +1,13 @@
 """Reads settings from the `GOSSIPGROUPS_*` variables, and finds the variables whose names are wrong."""
 
+__lazy_modules__ = ["difflib"]  # only a mistake needs it
+
 import os
 import re
 import socket
 from collections.abc import Callable, Container, Iterator
 from contextvars import ContextVar
+from difflib import get_close_matches
 from functools import cache
 
 from gossipgroups.errors import InvalidValue, LimitExceeded
@@ -139,8 +142,6 @@ def _unset_setting_in(name: str, value: str, combined: GossipUrl) -> str | None:
 
 
 def _similar_setting(name: str) -> str | None:
-    from difflib import get_close_matches  # noqa: PLC0415 - most programs never get here
-
     others = [setting for setting in VARIABLES if setting not in _IF_BLANK]
     return next(iter(get_close_matches(name.lower(), others, n=1, cutoff=0.75)), None)
 

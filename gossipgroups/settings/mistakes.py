@@ -4,8 +4,11 @@ Ignoring or misreading one of these opens the cluster, splits it, or merges it w
 symptom. No message has the value of an unknown setting, which may be secret.
 """
 
+__lazy_modules__ = ["difflib"]  # only a mistake needs it
+
 import re
 from collections.abc import Mapping
+from difflib import get_close_matches
 
 from gossipgroups.errors import InvalidValue
 from gossipgroups.settings.key_source import NO_KEYS
@@ -78,8 +81,6 @@ def _split_words(letters: str) -> list[str]:
     words: list[str] = re.findall(_WORD, letters)
     if "".join(words) == letters:
         return words
-    from difflib import get_close_matches  # noqa: PLC0415 - most programs never get here
-
     names = ("key", "keys", "seed", "seeds", "cluster", "namespace")
     candidates = [name for name in names if abs(len(name) - len(letters)) <= 1]
     return get_close_matches(letters, candidates, n=1, cutoff=_TYPO_SIMILARITY) or [""]

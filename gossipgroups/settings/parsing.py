@@ -4,11 +4,15 @@ URLs, arguments, flags and environment variables all use these functions, so the
 Each takes text or an already typed value, and raises `InvalidValue`. Messages never reveal a cluster key.
 """
 
+__lazy_modules__ = ["decimal", "difflib"]  # most programs need neither
+
 import math
 import re
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import fields
+from decimal import Decimal
+from difflib import get_close_matches
 
 from gossipgroups.config import BOOLEANS, MAY_BE_UNLIMITED, PRESETS, RATES_AND_FACTORS, Config
 from gossipgroups.errors import InvalidValue, shortened
@@ -52,8 +56,6 @@ def suggestion(name: object, known: Iterable[str]) -> str:
     """Return " (did you mean 'x'?)" for the known name that is closest to `name`, or "" if none is close."""
     if not isinstance(name, str):
         return ""
-    from difflib import get_close_matches  # noqa: PLC0415 - most programs never get here
-
     # A qualifier, as in "packet_loss" for "loss", makes a name too long to count as similar.
     candidates, words = list(known), re.split(r"[-_ ]", name.lower())
     matches = get_close_matches(name.lower(), candidates, n=1) or [
@@ -182,7 +184,5 @@ def _seconds(value: object) -> float:
     text = value.strip().lower() if isinstance(value, str) else ""
     if len(text) > MAX_DURATION_LENGTH or not _TERMS.fullmatch(text):
         return math.nan
-    from decimal import Decimal  # noqa: PLC0415 - most programs never get here
-
     # Decimal arithmetic makes "9ms" equal to 0.009, which 9 * 0.001 is not.
     return float(sum(Decimal(number) * Decimal(_UNITS[unit]) for number, unit in _TERM.findall(text)))

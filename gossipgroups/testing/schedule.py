@@ -3,6 +3,9 @@
 `gossipgroups.testing.strategies` generates them with hypothesis.
 """
 
+# Few runs write a page, and `trio.testing` imports pytest.
+__lazy_modules__ = ["gossipgroups.testing.page.history", "trio.testing"]
+
 import asyncio
 import os
 import random
@@ -19,6 +22,7 @@ from pathlib import Path
 from typing import Any, Literal
 
 import trio
+from trio.testing import MockClock
 
 from gossipgroups.config import Config
 from gossipgroups.errors import InvalidValue, first_exception, shortened
@@ -28,6 +32,7 @@ from gossipgroups.testing.cluster import READY_TIMEOUT, Check, Cluster, Program
 from gossipgroups.testing.history import History
 from gossipgroups.testing.leaks import ignoring_leaks
 from gossipgroups.testing.network import SimulatedNetwork
+from gossipgroups.testing.page.history import history_page
 from gossipgroups.testing.scheduler import seeded_scheduler
 from gossipgroups.testing.steps import Step, Wait
 from gossipgroups.testing.threads.python_internals import share_hypothesis_example
@@ -258,8 +263,6 @@ def _explain(error: BaseException, history: History, page: Path | None) -> None:
     note.history = history
     error.add_note(note)
     if page is not None:
-        from gossipgroups.testing.page.history import history_page  # noqa: PLC0415 - rarely needed
-
         try:
             page.write_text(history_page(history, "Failed schedule"), "utf-8", "backslashreplace")
         except OSError as problem:  # must not replace the failure
@@ -308,9 +311,6 @@ def runner_of(network: SimulatedNetwork, backend: str) -> Callable[..., Awaitabl
 
 def run_in_virtual_time(seed: int, main: Callable[[], Awaitable[None]]) -> None:
     """Run `main` in a new trio run, whose clock starts at 0. `seed` fixes the task order and `random`."""
-    # Imported lazily because it imports pytest, which simulations do not need.
-    from trio.testing import MockClock  # noqa: PLC0415
-
     with seeded_scheduler(seed), ExitStack() as cleanup:
         cleanup.callback(random.setstate, random.getstate())
         random.seed(seed)

@@ -1,9 +1,13 @@
 """Recognises the connections that would delay a uvicorn server's stop, and ends them."""
 
+__lazy_modules__ = ["fcntl", "termios"]  # windows lacks them
+
 import socket
 import sys
 from collections.abc import Iterable
 from contextlib import suppress
+from fcntl import ioctl
+from termios import TIOCOUTQ
 from typing import Any
 
 from gossipgroups.calling.server.open_requests import SENT_MESSAGES
@@ -99,9 +103,6 @@ def _unacknowledged_bytes(transport_socket: Any) -> int:
     """Return the size of the kernel's send queue, or 0 if it is unknown."""
     if sys.platform != "linux" or current_network.get() is not KERNEL:
         return 0
-    from fcntl import ioctl  # noqa: PLC0415 - Windows lacks both modules
-    from termios import TIOCOUTQ  # noqa: PLC0415
-
     try:
         return int.from_bytes(ioctl(transport_socket.fileno(), TIOCOUTQ, bytes(4)), sys.byteorder)
     except OSError, ValueError:  # a sandbox refuses the call, or the socket is closed

@@ -4,7 +4,10 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import Any
 
-import uvicorn
+from gossipgroups.extras import requiring_extra
+
+with requiring_extra("member_lifespan", "calling"):
+    import uvicorn
 
 from gossipgroups.api.arguments import Name, check_group
 from gossipgroups.api.base import latest_handle_of

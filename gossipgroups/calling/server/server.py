@@ -12,7 +12,10 @@ from math import inf
 from types import FrameType
 from typing import Any, Literal, Self
 
-import uvicorn
+from gossipgroups.extras import requiring_extra
+
+with requiring_extra("Server", "calling"):
+    import uvicorn
 
 from gossipgroups.api.arguments import Name
 from gossipgroups.api.asyncio_tasks import Shield

@@ -1,11 +1,14 @@
 """Gives the cluster's certificates to gRPC, which has a TLS library of its own."""
 
+__lazy_modules__ = ["gossipgroups.calling.tls.certificates"]  # only sealed calls need it
+
 import os
 import ssl
 from collections.abc import Sequence
 from importlib import import_module
 from typing import Any
 
+from gossipgroups.calling.tls.certificates import Certificate
 from gossipgroups.calling.tls.keychain import DOMAIN, Credentials, Keychain, credentials_in, peer_name_in
 from gossipgroups.errors import CoordinatorClosed, InvalidValue, hides_variables, shortened
 from gossipgroups.protocol.ids import Address
@@ -47,8 +50,6 @@ def grpc_channel(
 
 def create_server_credentials(keychain: Keychain) -> Any:
     """Return `grpc.ServerCredentials` that follow the node's keys. gRPC chooses a certificate by its name."""
-    from gossipgroups.calling.tls.certificates import Certificate  # noqa: PLC0415 - see that module
-
     grpc = import_module("grpc")
 
     def read_credentials() -> list[Credentials]:

@@ -6,22 +6,22 @@ requires one under the same key. `keys use` changes the first key, so callers mo
 before the old key is removed. From then on, its remaining connections can neither read nor write.
 """
 
+__lazy_modules__ = ["gossipgroups.calling.tls.certificates"]  # only sealed calls need it
+
 import os
 import ssl
 from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import cache, partial
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 
 from gossipgroups.calling.rules.choice import Member
+from gossipgroups.calling.tls.certificates import Certificate
 from gossipgroups.calling.tls.ssl_internals import create_strict_context, on_client_hello
 from gossipgroups.errors import CoordinatorClosed
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.keys import Key
 from gossipgroups.runtime.handle import NodeHandle
 from gossipgroups.transport.network import current_network
-
-if TYPE_CHECKING:
-    from gossipgroups.calling.tls.certificates import Certificate
 
 DOMAIN = "gossipgroups.invalid"
 REMOVAL_GRACE = 2.0
@@ -49,8 +49,6 @@ class Credentials:
     """What a node presents and trusts under one key. Any thread may use it."""
 
     def __init__(self, key: Key, node_id: NodeId, get_handle: Callable[[], NodeHandle]) -> None:
-        from gossipgroups.calling.tls.certificates import Certificate  # noqa: PLC0415 - see that module
-
         self.key, self.node_id, self._get_handle = key, node_id, get_handle
         cluster = get_handle().settings.cluster
         self.certificate: Certificate = Certificate(key, cluster, name_in_tls(node_id, key))
@@ -174,8 +172,6 @@ def _create_empty_context(role: int) -> ssl.SSLContext:
 @cache
 def _refusing_context() -> ssl.SSLContext:
     """Return a server's context under a key that nobody has. Without any, OpenSSL would blame the version."""
-    from gossipgroups.calling.tls.certificates import Certificate  # noqa: PLC0415 - see that module
-
     context = _create_empty_context(ssl.PROTOCOL_TLS_SERVER)
     Certificate(Key.generate(os.urandom), "nobody", DOMAIN).load_into(context)
     return context

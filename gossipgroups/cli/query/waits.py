@@ -1,16 +1,19 @@
 """Finds out for `gossipgroups jobs` whether jobs wait. Only nodes with jobs, and their seeds, know that."""
 
+# Slow to import, and only for other hosts.
+__lazy_modules__ = ["gossipgroups.cli.query.remote", "gossipgroups.cli.query.votes", "trio"]
+
 from contextlib import suppress
-from typing import TYPE_CHECKING
+
+import trio
 
 from gossipgroups.cli.options import Connection
 from gossipgroups.cli.query.local import LocalNode
+from gossipgroups.cli.query.remote import RemoteSource, observe
+from gossipgroups.cli.query.votes import read_witnesses, through
 from gossipgroups.errors import GossipError
 from gossipgroups.formatting.waits import choose_waiting, describe_hold, describe_wait
 from gossipgroups.protocol.stats import Votes
-
-if TYPE_CHECKING:
-    from gossipgroups.cli.query.remote import RemoteSource
 
 
 def explain_wait(
@@ -32,11 +35,6 @@ def explain_wait(
 
 
 def _read_over_network(source: LocalNode | RemoteSource, connection: Connection) -> list[tuple[str, Votes]]:
-    import trio  # noqa: PLC0415  (these are slow to import)
-
-    from gossipgroups.cli.query.remote import observe  # noqa: PLC0415
-    from gossipgroups.cli.query.votes import read_witnesses, through  # noqa: PLC0415
-
     if isinstance(source, LocalNode):
         connection, observation = through(source, connection), None
     else:

@@ -1,5 +1,8 @@
 """Runs blocking code for an async job, without letting it outlast the job."""
 
+__lazy_modules__ = ["asyncio", "gossipgroups.api.asyncio_tasks"]  # threads and trio need no asyncio
+
+import asyncio
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -9,6 +12,7 @@ from typing import cast
 
 import trio
 
+from gossipgroups.api.asyncio_tasks import Shield
 from gossipgroups.errors import InvalidValue
 from gossipgroups.introspection import inspect_callable
 from gossipgroups.jobs.api.supervisor import current_run
@@ -51,10 +55,6 @@ def _awaited_by_stop() -> Iterator[None]:
 
 
 async def _call_in_thread[T](call: Callable[[], T]) -> T:
-    import asyncio  # noqa: PLC0415 - other jobs need no asyncio
-
-    from gossipgroups.api.asyncio_tasks import Shield  # noqa: PLC0415
-
     try:
         task = asyncio.current_task()
     except RuntimeError:

@@ -1,11 +1,15 @@
 """The schedules of periodic jobs. A *tick* is a time at which one is due, in milliseconds since the epoch."""
 
+__lazy_modules__ = ["cronsim"]  # only cron lines need it
+
 import re
 from abc import ABC, abstractmethod
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta, tzinfo
 from zlib import crc32
+
+from cronsim import CronSim, CronSimError
 
 from gossipgroups.errors import InvalidValue, shortened
 from gossipgroups.settings.parsing import parse_duration
@@ -80,8 +84,6 @@ class Cron(Timetable):
         return tick
 
     def _ticks_from(self, moment: int, *, reverse: bool = False) -> Iterator[int]:
-        from cronsim import CronSim  # noqa: PLC0415 - only cron lines need it
-
         return (round(time.timestamp()) * 1000 for time in CronSim(self.line, self.time_of(moment), reverse))
 
 
@@ -113,8 +115,6 @@ def _looks_like_cron(text: str) -> bool:
 
 
 def _parse_cron(text: str, zone: tzinfo) -> Cron:
-    from cronsim import CronSimError  # noqa: PLC0415 - only cron lines need it
-
     fields = NICKNAMES.get(text.strip().lower(), text).upper().split()
     line = " ".join(fields)
     cron = Cron(f"{line} {zone}", zone, line)

@@ -12,9 +12,15 @@ they combine a random sender id with a sequence number. A forked or cloned proce
 its salts still differ because they are derived from fresh random bytes and the payload.
 """
 
+# Simulations and commands use the protocol without the cipher.
+__lazy_modules__ = ["cryptography.exceptions", "cryptography.hazmat.primitives.ciphers.aead"]
+
 from functools import lru_cache
 from hashlib import blake2b
 from typing import Protocol
+
+from cryptography.exceptions import InvalidTag, UnsupportedAlgorithm
+from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 
 from gossipgroups.config import DATAGRAM_BYTES
 from gossipgroups.errors import BadPacket, InvalidValue
@@ -103,23 +109,17 @@ class KeyedSeal:
     """
 
     __slots__ = (
-        *("_cipher", "_cluster", "_derivations", "_head", "_invalid", "_is_plain", "_name", "_salting"),
+        *("_cluster", "_derivations", "_head", "_is_plain", "_name", "_salting"),
         *("_tagged", "entropy", "overhead", "ring"),
     )
 
     def __init__(self, cluster: str, ring: KeyRing, entropy: Entropy) -> None:
         """Raise `InvalidValue` if the cipher is unavailable."""
-        # Imported here, because simulations and commands use the protocol without the cipher.
-        from cryptography.exceptions import InvalidTag, UnsupportedAlgorithm  # noqa: PLC0415
-        from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305  # noqa: PLC0415
-
         self._name, self._cluster = cluster, encode_name(cluster)
         self._tagged = TaggedSeal(cluster)
         self.entropy: Entropy = entropy
-        self._cipher = ChaCha20Poly1305
-        self._invalid = InvalidTag
         try:
-            self._cipher(bytes(32))
+            ChaCha20Poly1305(bytes(32))
         except UnsupportedAlgorithm:
             raise InvalidValue(
                 "cannot enable encryption: the OpenSSL used by the cryptography package lacks "
@@ -147,7 +147,7 @@ class KeyedSeal:
         if self._is_plain:
             return self._tagged.seal(header, payload)
         head = b"".join((self._head, header, self._salt(header, payload)))
-        return head + self._cipher(self._derive(head)).encrypt(NONCE, payload, head + self._cluster)
+        return head + ChaCha20Poly1305(self._derive(head)).encrypt(NONCE, payload, head + self._cluster)
 
     def open(self, datagram_untrusted: bytes) -> tuple[bytes, bytes]:
         """Decrypt a datagram and return its header and payload, or raise `BadPacket`."""
@@ -159,10 +159,10 @@ class KeyedSeal:
         if head[1 : 1 + KEY_ID_BYTES] not in self._derivations:
             raise BadPacket("unknown key")
         try:
-            payload = self._cipher(self._derive(head)).decrypt(
+            payload = ChaCha20Poly1305(self._derive(head)).decrypt(
                 NONCE, datagram_untrusted[SALTED:], head + self._cluster
             )
-        except self._invalid:
+        except InvalidTag:
             raise BadPacket("forged") from None
         return head[1 + KEY_ID_BYTES : -SALT_BYTES], payload
 

@@ -164,6 +164,6 @@ def test_missing_cipher_raises_at_construction(monkeypatch: pytest.MonkeyPatch) 
     def unsupported(key: bytes) -> None:
         raise UnsupportedAlgorithm("not in FIPS mode")
 
-    monkeypatch.setattr("cryptography.hazmat.primitives.ciphers.aead.ChaCha20Poly1305", unsupported)
+    monkeypatch.setattr("gossipgroups.protocol.wire.seal.ChaCha20Poly1305", unsupported)
     with pytest.raises(InvalidValue, match="ChaCha20-Poly1305"):
         KeyedSeal("c", KeyRing([Key(bytes(32))]), random.Random(1).randbytes)
