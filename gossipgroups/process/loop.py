@@ -419,6 +419,33 @@ def call_soon(enter: Enter, function: Callable[[], object]) -> None:
             enter(function)
 
 
+async def call_when_readable(sock: socket.socket, function: Callable[[], object]) -> None:
+    """Call a function whenever a socket is readable, until it raises or this is cancelled.
+
+    The gossip loop calls it directly. A wait through trio would also wake trio's I/O thread, twice.
+    """
+    loop = current_loop.get()
+    while loop is None:
+        await trio.lowlevel.wait_readable(sock)
+        function()
+    errors: list[Exception] = []
+    failed = trio.Event()
+
+    def call() -> None:
+        try:
+            function()
+        except Exception as error:
+            errors.append(error)
+            failed.set()
+
+    loop.watch(sock, EVENT_READ, call)
+    try:
+        await failed.wait()
+    finally:
+        loop.forget(sock)
+    raise errors[0]
+
+
 def threadsafe_scheduler() -> Callable[[Callable[[], object]], None]:
     """Return a thread-safe function that schedules calls in the current trio run."""
     if (loop := current_loop.get()) is not None:
