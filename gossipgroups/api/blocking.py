@@ -36,7 +36,7 @@ from gossipgroups.protocol.ids import check_name
 from gossipgroups.protocol.keys import Key
 from gossipgroups.protocol.snapshot import MemberInfo
 from gossipgroups.replies import Replies
-from gossipgroups.runtime.handle import Handler
+from gossipgroups.runtime.ask.handler_table import Handler
 from gossipgroups.settings.environment import default_member_id
 from gossipgroups.settings.parsing import parse_duration
 from gossipgroups.settings.precedence import resolve_settings

@@ -38,7 +38,8 @@ from gossipgroups.protocol.ids import check_name
 from gossipgroups.protocol.keys import Key
 from gossipgroups.protocol.snapshot import MemberInfo
 from gossipgroups.replies import Replies
-from gossipgroups.runtime.handle import EventLoop, Handler, NodeHandle, Settings
+from gossipgroups.runtime.ask.handler_table import Handler
+from gossipgroups.runtime.handle import EventLoop, NodeHandle, Settings
 from gossipgroups.runtime.runner import NodeRunner
 from gossipgroups.runtime.tracing import trace_stop
 from gossipgroups.settings.mistakes import trust_program_name

@@ -5,6 +5,7 @@ from contextlib import ExitStack, suppress
 from dataclasses import replace
 from functools import partial
 from typing import Any, Self
+from weakref import WeakKeyDictionary
 
 from gossipgroups.errors import CoordinatorClosed, GossipError, InvalidValue
 from gossipgroups.process.futures import Future
@@ -13,6 +14,9 @@ from gossipgroups.protocol.groups.rules import Join, Leave
 from gossipgroups.runtime.ask.inbound import Registration, Topic
 from gossipgroups.runtime.calls import Operation
 from gossipgroups.runtime.handle import NodeHandle
+
+_unconverged_leaves: WeakKeyDictionary[NodeHandle, dict[tuple[str, str], Future[bool]]] = WeakKeyDictionary()
+"""The leaves of each node's ended blocks, by group and member."""
 
 
 class Membership:
@@ -100,8 +104,8 @@ class Membership:
         handle.stopped.remove_callback(self._on_stop)
         leave = Operation(Leave(*self._key, own=True, token=self._ended))
         # A leave that may end nothing must not replace the leave of a successor.
-        if may_be_member and not (self._ended.done() and self._key in handle.leaving):
-            handle.leaving[self._key] = leave.converged
+        if may_be_member and not (self._ended.done() and self._key in self._leaves):
+            self._leaves[self._key] = leave.converged
         leave.converged.call_when_done(partial(self._forget_leave, leave.converged))
         with suppress(CoordinatorClosed):  # in a forked child, whose parent keeps the member
             handle.send(leave)
@@ -110,10 +114,14 @@ class Membership:
     async def __aexit__(self, *exc_info: object) -> None:
         self.__exit__()
 
+    @property
+    def _leaves(self) -> dict[tuple[str, str], Future[bool]]:
+        return _unconverged_leaves.setdefault(self._handle, {})
+
     def _previous_leave(self) -> Future[bool] | None:
         """Entering waits for this leave, or peers would see a restart only as an update."""
         self._handle.check_process()
-        return self._handle.leaving.get(self._key)
+        return self._leaves.get(self._key)
 
     def _begin(self, undo: ExitStack) -> Future[bool]:
         if self._was_entered:
@@ -129,7 +137,7 @@ class Membership:
         """Called in the gossip loop, before any request can arrive."""
         if join.applied.error is None:
             self._has_joined = True
-            self._handle.block_handlers.update(self._handlers)
+            self._handle.handlers.add_block(self._handlers)
 
     def _has_ended_for_good(self) -> bool:
         if not self._ended.done():
@@ -137,14 +145,10 @@ class Membership:
         return self._has_exited or self._ended.result() != "expired"  # a renewal restores the member
 
     def _forget_leave(self, leave: Future[bool]) -> None:
-        if self._handle.leaving.get(self._key) is leave:
-            self._handle.leaving.pop(self._key, None)
-        self._remove_handlers()  # until now, they replied "gone" to peers that lacked the leave
-
-    def _remove_handlers(self) -> None:
-        for topic, registration in self._handlers.items():
-            if self._handle.block_handlers.get(topic) is registration:
-                self._handle.block_handlers.pop(topic, None)
+        if self._leaves.get(self._key) is leave:
+            self._leaves.pop(self._key, None)
+        # Until now, they replied "gone" to peers that lacked the leave.
+        self._handle.handlers.remove_block(self._handlers)
 
     def _check_entered(self) -> None:
         self._handle.check_process()

@@ -71,7 +71,7 @@ def _stop_on_error(handle: NodeHandle) -> Iterator[None]:
     try:
         yield
     except Exception as error:
-        is_ending = handle.is_draining or draining(handle).done() or handle.phase != "running"
+        is_ending = handle.queue.has_drain or draining(handle).done() or handle.phase != "running"
         # A stop interrupts calls and jobs by design, and a crash has already been logged.
         if is_ending and _is_interruption(error):
             return

@@ -138,7 +138,7 @@ class Stopper(ABC):
         """Return whether the program has completed a stop itself. A test's fixture may keep a coordinator."""
         if stop.is_final or stop.unwinding.done() or not stop.has_program_moved_on:
             return False
-        return not (self._holders and any(handle.is_draining for handle in running_handles()))
+        return not (self._holders and any(handle.queue.has_drain for handle in running_handles()))
 
     def _forget(self, stop: Stop) -> None:
         self.stop = None

@@ -107,7 +107,7 @@ class ViewStream:
         self._closed: Future[None] = Future()
 
     def __repr__(self) -> str:
-        is_closed = self._closed.done() or self._handle.is_closed
+        is_closed = self._closed.done() or self._handle.queue.is_closed
         return f"<ViewStream of {self._group!r}, {'closed' if is_closed else 'open'}>"
 
     def get(self, timeout: float | None = None) -> View:

@@ -44,8 +44,7 @@ class CordonStatus:
         if (is_cordoned := snapshot.is_cordoned(self._node_id)) != (self._known_at < inf):
             self._switch(is_cordoned, now)
         if now >= self._known_at and self._requests != set():
-            listers = self._handle.request_listers.copy().values()
-            requests = {request for list_requests in listers for request in list_requests()}
+            requests = self._handle.intake.list_requests()
             self._requests = requests if self._requests is None else self._requests & requests
         value = None if self._requests is None else encode_capabilities([len(self._requests)])
         self._record.write(value, snapshot, CHECK_INTERVAL, now)

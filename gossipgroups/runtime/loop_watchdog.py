@@ -39,7 +39,7 @@ def _mark_of(node_id: NodeId) -> str:
 
 
 class LoopWatchdog:
-    """Keeps `handle.blocked_seconds` and the mark up to date, and warns once for each hang."""
+    """Keeps `handle.status.blocked_seconds` and the mark up to date, and warns once for each hang."""
 
     def __init__(self, handle: NodeHandle, loop: EventLoop, node_id: NodeId, now: float) -> None:
         self._handle = handle
@@ -57,7 +57,7 @@ class LoopWatchdog:
         has_answered = not self._unanswered  # read only once, because the loop may resume at any moment
         if has_answered:
             if self._is_blocked:
-                self._handle.blocked_seconds = 0.0
+                self._handle.status.blocked_seconds = 0.0
                 submit(Operation(Leave(_MARK_GROUP, self._mark, own=True)))
             self._checks = 0
         if now >= self._due:
@@ -76,7 +76,7 @@ class LoopWatchdog:
     def _count_missed_check(self, submit: Callable[[Operation], None]) -> None:
         self._checks += 1
         if self._is_blocked:
-            self._handle.blocked_seconds = self._checks * self._interval
+            self._handle.status.blocked_seconds = self._checks * self._interval
         if self._checks == CHECKS:
             submit(Operation(Join(_MARK_GROUP, self._mark, encode_capabilities(None), create=True)))
             self._warn()
@@ -93,6 +93,6 @@ class LoopWatchdog:
                 else "while its lease is renewed"
             ),
             coordinator=settings.name,
-            seconds=self._handle.blocked_seconds,
+            seconds=self._handle.status.blocked_seconds,
             stack=describe_frames(self._loop.read_stack()),
         )

@@ -14,7 +14,7 @@ def report_stats(handle: NodeHandle) -> dict[str, Any]:
     """Return a node's counters and current counts. Any thread may call this, except the gossip loop."""
     from gossipgroups.jobs.rules.listing import count_work  # noqa: PLC0415 - a higher layer
 
-    stats, snapshot = handle.stats, handle.snapshot
+    stats, snapshot = handle.status.stats, handle.snapshot
     counts = tuple(stats.convergence.counts)  # the gossip thread may change them
     votes = stats.votes
     work = count_work(snapshot.claims, snapshot.views, snapshot.busy, handle.node_id)
@@ -29,16 +29,16 @@ def report_stats(handle: NodeHandle) -> dict[str, Any]:
         "over_limit": dict(stats.over_limit),
         "stalls": stats.stalls,
         "stalled_seconds": stats.stalled_seconds,
-        "blocked_seconds": handle.blocked_seconds,
+        "blocked_seconds": handle.status.blocked_seconds,
         "refutations": stats.refutations,
         "suspicions": stats.suspicions,
         "asks": dict(stats.asks),
         "ask_retries": stats.ask_retries,
         "answers": dict(stats.answers),
         "dropped_logs": log_queue.current().dropped,
-        "job_starts": handle.job_counts["starts"],
-        "job_failures": handle.job_counts["failures"],
-        "job_overlaps": handle.job_counts["overlaps"],
+        "job_starts": handle.jobs.counts["starts"],
+        "job_failures": handle.jobs.counts["failures"],
+        "job_overlaps": handle.jobs.counts["overlaps"],
         "reachable": stats.is_reachable,
         "convergence": {
             "count": sum(counts),

@@ -22,7 +22,7 @@ def forget_exited_nodes(recorder: Recorder) -> None:
     registers = (handle.snapshot.registers.get(handle.node_id) for _, handle in handles if handle.node_id)
     running_hosts = frozenset(node.address.host for node in registers if node is not None)
     for host, handle in handles:
-        if not (exited or handle.stats.votes.silent_seeds):
+        if not (exited or handle.status.stats.votes.silent_seeds):
             continue
         call = handle.send(Forget(exited, running_hosts))
         call.result.call_when_done(partial(_record, recorder, host, call))

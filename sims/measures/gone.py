@@ -38,7 +38,8 @@ def remember(coordinators: Iterable[Coordinator], gone: Sequence[Register]) -> N
     """
     now = trio.current_time()
     for coordinator in coordinators:
-        wake_runner: Any = coordinator._handle._wake_runner  # a partial of a method of the node's runner
+        # This is a partial of a method of the node's runner.
+        wake_runner: Any = coordinator._handle.queue._wake_runner
         state = wake_runner.args[0].__self__._node.state
         for index, register in enumerate(gone):
             state.merge(register, now, NEWEST + (OLDEST - NEWEST) * index / len(gone))

@@ -310,7 +310,7 @@ def test_pending_read_fails_on_stop(monkeypatch: pytest.MonkeyPatch) -> None:
     # Simulate a read queued behind a join whose member id challenge outlasts the stop.
     monkeypatch.setattr(Node, "queued", range(0, 10**9))
     with cluster(1) as (a,):
-        a._handle._last_operation = Operation(Create("workers"))
+        a._handle.queue.last_operation = Operation(Create("workers"))
         request = a.get_groups()
     with pytest.raises(gg.CoordinatorClosed):
         request.get(2.0)

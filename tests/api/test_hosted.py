@@ -297,7 +297,7 @@ async def test_leaves_of_a_lost_node_reach_every_kind_of_reader(autojump_clock, 
             network.crash("a", silent=True)
             await trio.sleep(120)
             assert {(await anext(events)).reason for _ in range(count)} == {"failed"}
-        assert gg.NodeFailed in map(type, b._handle.history[1]), "the live page shows the cause"
+        assert gg.NodeFailed in map(type, b._handle.status.history[1]), "the live page shows the cause"
         assert len((await anext(views)).left) == len(leaves) == count
         assert all(joined > number for number, joined in enumerate(leaves)), "no leave overtakes its join"
         assert [type(event) for event in changes] == [gg.MemberJoinedGroup] * count + [

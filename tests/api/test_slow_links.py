@@ -60,7 +60,7 @@ async def test_start_fetches_the_whole_state_about_once(
         await trio.sleep(5)
         state = sum(len(record.packed) for record in edge._handle.snapshot.view("g").values())
         assert edge.stats()["received_bytes"] < 2.5 * state
-        assert not any(process.coordinator._handle.stats.deaths for process in hosts.up.values())
+        assert not any(process.coordinator._handle.status.stats.deaths for process in hosts.up.values())
     assert not caplog.messages
 
 
@@ -235,12 +235,14 @@ async def test_node_that_keeps_flapping_is_named(autojump_clock, caplog):
         ]
         handle = hosts.up["a"].coordinator._handle
         (finding,) = (
-            one for one in diagnose_running(running(flapping=list(handle.flapping))) if one.level != "ok"
+            one
+            for one in diagnose_running(running(flapping=list(handle.status.flapping)))
+            if one.level != "ok"
         )
         assert "'edge'" in finding.text
         assert "silent_timeout" in finding.text
         await trio.sleep(MAX_GAP + 20)
-        assert not handle.flapping
+        assert not handle.status.flapping
 
 
 async def create_groups(seed, interval):

@@ -30,7 +30,7 @@ def test_command_waits_for_the_cleanup_and_the_open_calls(members):
         assert may_end.wait(LIMIT)
 
     may_end, open_calls = threading.Event(), ["earlier"]
-    handle_of(members["a"]).request_listers["server"] = open_calls.copy
+    handle_of(members["a"]).intake.add_lister("server", open_calls.copy)
     gg.start_shards(members["a"], "workers", 1, consume)
     wait_until(lambda: gg.runners(members["a"], "workers", 1))
     gg.start_shards(members["b"], "workers", 1, consume)

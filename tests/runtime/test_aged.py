@@ -100,10 +100,10 @@ async def test_history_of_events(network, autojump_clock, monkeypatch):
     monkeypatch.setattr(publisher, "HISTORY", 4)
     async with cluster(3) as members:
         handle = members[0]._handle
-        await wait(lambda: handle.snapshot.sequence > len(handle.history[1]) == 4)
+        await wait(lambda: handle.snapshot.sequence > len(handle.status.history[1]) == 4)
         await do_ordinary_work(network, members)
-        await wait(lambda: isinstance(handle.history[1][-1], gg.MemberLeftGroup))
-        times, events = handle.history
+        await wait(lambda: isinstance(handle.status.history[1][-1], gg.MemberLeftGroup))
+        times, events = handle.status.history
         assert (len(times), len(events), events[-1].member_id) == (4, 4, "n100")
 
 
@@ -121,8 +121,8 @@ async def test_memories_of_a_flapping_node(network, autojump_clock, monkeypatch)
         a = members[0]
         for _ in range(2):
             await flap()
-            await wait(lambda: list(a._handle.flapping) == ["n2"])
-            await wait(lambda: not a._handle.flapping, 20)
+            await wait(lambda: list(a._handle.status.flapping) == ["n2"])
+            await wait(lambda: not a._handle.status.flapping, 20)
         await do_ordinary_work(network, members)
 
 

@@ -11,6 +11,7 @@ from gossipgroups.process.stacks import describe_frames, stack_reader
 from gossipgroups.protocol.groups.rules import Join, Leave
 from gossipgroups.runtime.handle import EventLoop
 from gossipgroups.runtime.loop_watchdog import RECOVERY_INTERVAL, LoopWatchdog
+from gossipgroups.runtime.node_status import NodeStatus
 from tests.conformance.hosts import Asyncio, Trio
 from tests.support.commands import invoke
 from tests.support.waiting import LIMIT, wait_until
@@ -25,7 +26,7 @@ def test_each_hang_is_reported_once_and_a_pause_never(caplog, busy_timeout, pati
         return deadline - now
 
     settings = SimpleNamespace(name="a", lease=None, config=gg.Config(busy_timeout=busy_timeout))
-    handle, scheduled, marks = SimpleNamespace(settings=settings, blocked_seconds=0), [], []
+    handle, scheduled, marks = SimpleNamespace(settings=settings, status=NodeStatus()), [], []
     watchdog = LoopWatchdog(handle, EventLoop(scheduled.append, list), bytes(8), now := 0)
     run_for(patience / 4)
     now += 3600
@@ -33,15 +34,15 @@ def test_each_hang_is_reported_once_and_a_pause_never(caplog, busy_timeout, pati
     for count in range(3):
         scheduled.pop()()
         assert run_for(0.25) > RECOVERY_INTERVAL
-        assert (marks, handle.blocked_seconds) == ([Join, Leave] * count, 0)
+        assert (marks, handle.status.blocked_seconds) == ([Join, Leave] * count, 0)
         run_for(patience - 0.25)
-        assert (len(caplog.records), handle.blocked_seconds) == (count, 0)
+        assert (len(caplog.records), handle.status.blocked_seconds) == (count, 0)
         run_for(patience / 4)
-        assert handle.blocked_seconds == patience
+        assert handle.status.blocked_seconds == patience
         assert run_for(600) == pytest.approx(RECOVERY_INTERVAL)
         assert (len(caplog.records), len(scheduled)) == (count + 1, 1)
         assert marks == [Join, Leave] * count + [Join]
-        assert handle.blocked_seconds >= 600
+        assert handle.status.blocked_seconds >= 600
 
 
 def test_stack_shows_the_application_between_a_server_and_a_client():

@@ -69,7 +69,7 @@ async def test_public_clients_get_the_metrics_only_if_the_program_says_so(argume
 
 async def test_public_client_does_not_learn_why_the_process_is_not_ready():
     with a_coordinator("a") as coordinator:
-        coordinator._handle.readiness_checks["server"] = lambda: "the server of group 'customer' is stopping"
+        coordinator._handle.intake.add_check("server", lambda: "the server of group 'customer' is stopping")
         async with client_of(make_app(coordinator)) as client:
             private = await client.get("/ready")
             public = await client.get("/ready", headers={"X-Forwarded-For": "203.0.113.7"})

@@ -37,7 +37,7 @@ async def hosts(*seeds):
 
 
 def lines_of(coordinator):
-    _, entries = coordinator._handle.history
+    _, entries = coordinator._handle.status.history
     return [_describe_entry(entry).partition(" (")[0] for entry in entries]
 
 

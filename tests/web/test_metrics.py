@@ -37,7 +37,7 @@ def test_labelled_counters_start_at_zero(coordinator, registry):
     assert before["over_limit_total", "groups"] == 0
     assert before["dropped_datagrams_total", "unknown key"] == 0
     assert before["disbelieved_reports_total", "unquoted"] == 0
-    coordinator._handle.stats.over_limit["groups"] += 3
+    coordinator._handle.status.stats.over_limit["groups"] += 3
     assert samples(registry.collect())["over_limit_total", "groups"] == 3
 
 

@@ -78,7 +78,7 @@ async def test_time_of_death_survives_a_stall_and_reaches_a_later_node(autojump_
             await trio.sleep_forever()
 
     def time_of_death(handle):
-        rows = _nodes(handle.snapshot, handle.departed_at)["nodes"]
+        rows = _nodes(handle.snapshot, handle.status.departed_at)["nodes"]
         return next(row["departed_at"] for row in rows if row["name"] == "victim")
 
     with SimulatedNetwork(seed=1, hosts=["seed", "witness", "victim", "later"]) as network:

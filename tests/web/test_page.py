@@ -215,13 +215,13 @@ def test_page_says_why_jobs_wait_for_as_long_as_they_do(browser):
         line = browser.find_element("id", "wait")
         assert not line.is_displayed()
         absent = (HTML, "192.0.2.8"), ("\u202e" + "x" * 100, "192.0.2.8")
-        one._handle.stats.votes = Votes(is_waiting=True, voters=2, reached=1, absent=absent)
+        one._handle.status.stats.votes = Votes(is_waiting=True, voters=2, reached=1, absent=absent)
         wait_for_text(
             browser, "wait", "1 of 2 voting hosts", HTML, "\\u202e", "gossipgroups forget 192.0.2.8"
         )
         assert line.is_displayed()
         assert browser.execute_script("return document.documentElement.scrollWidth") <= 360
-        one._handle.stats.votes = Votes()
+        one._handle.status.stats.votes = Votes()
         WebDriverWait(browser, WAIT, 0.02).until(lambda _: not line.is_displayed())
         assert console_messages(browser) == []
 

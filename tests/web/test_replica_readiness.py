@@ -35,7 +35,7 @@ with gossipgroups.get_coordinator(sys.argv[1]) as coordinator:
     threading.Thread(target=asyncio.run, args=[server.serve()], daemon=True).start()
     for seconds in (10, 0):  # as the watchdog reports a blocked event loop, and its recovery
         input()
-        coordinator._handle.blocked_seconds = seconds
+        coordinator._handle.status.blocked_seconds = seconds
     input()
     server.should_exit = True
     input()
@@ -64,7 +64,7 @@ def test_worker_is_ready_only_while_another_of_its_socket_and_cluster_serves():
         gg.get_coordinator(URL) as stopping,
         worker_on(shared) as advance,
     ):
-        latest_handle_of(stopping).readiness_checks["server"] = lambda: "stopping"
+        latest_handle_of(stopping).intake.add_check("server", lambda: "stopping")
         assert probe(stopping, shared) == "503 stopping"  # a process without a server may be the manager
 
         advance()

@@ -57,7 +57,7 @@ class Router:
 
     def limit_wait(self, deadline: float, now: float) -> float:
         """Return until when a call may wait for a member. If this process stops, its whole fleet may too."""
-        if (handle := self.roster.handle).takes_work:
+        if (handle := self.roster.handle).intake.takes_work:
             self._give_up_at = inf
         else:
             self._give_up_at = min(self._give_up_at, now + handle.settings.config.drain_timeout / 2)

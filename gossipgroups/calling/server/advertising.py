@@ -82,7 +82,7 @@ async def advertised(
         if is_open_on_purpose(latest):
             new = {OPEN: True} | require_dict(new, group)
         _refuse_if_exposed(latest_handle_of(coordinator), group, new)
-        takes_calls = latest_handle_of(coordinator).takes_work or not select_port(new)
+        takes_calls = latest_handle_of(coordinator).intake.takes_work or not select_port(new)
         operation = send_update(coordinator, group, new if takes_calls else as_draining(new), member_id)
         latest = copy(new)
         return operation
@@ -92,13 +92,9 @@ async def advertised(
             update(latest)
 
     async with advertised_with(update, coordinator, group, capabilities, member_id):
-        listeners = latest_handle_of(coordinator).intake_listeners
-        listeners[announce_intake] = None
-        try:
+        with latest_handle_of(coordinator).intake.listening(announce_intake):
             async with _until_exposed(latest_handle_of(coordinator), group, lambda: latest):
                 yield
-        finally:
-            del listeners[announce_intake]
 
 
 def _is_exposed(handle: NodeHandle, capabilities: object) -> bool:

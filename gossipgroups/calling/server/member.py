@@ -156,7 +156,7 @@ class ServerMember:
     def runs_jobs(self) -> bool:
         """Whether a leave would cancel jobs of this process."""
         group, member = key_of(self._coordinator, self._group, self._member_id)
-        groups = latest_handle_of(self._coordinator).job_groups.copy().values()
+        groups = latest_handle_of(self._coordinator).jobs.list_groups()
         return self.has_joined and member == self._coordinator.member_id and group in groups
 
     async def withdraw(self) -> None:

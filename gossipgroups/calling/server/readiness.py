@@ -7,6 +7,7 @@ from gossipgroups.api.arguments import Name
 from gossipgroups.api.base import latest_handle_of
 from gossipgroups.api.blocking import BlockingCoordinator
 from gossipgroups.runtime.handle import NodeHandle
+from gossipgroups.runtime.intake import Intake
 
 _SIGNAL = "signal"
 """The key of the check that outlasts the servers which a signal has stopped."""
@@ -24,29 +25,27 @@ class Readiness:
     ) -> None:
         self._coordinator, self._group, self._is_stopping = coordinator, group, is_stopping
         self._list_work = list_work
-        self._listers: dict[object, Callable[[], Collection[object]]] = {}
-        self._checks: dict[object, Callable[[], str | None]] = {}
-        """Those of the coordinator's run. A proxy for the coordinator may be unbound by the server's end."""
+        self._intake = Intake()
+        """That of the coordinator's run. A proxy for the coordinator may be unbound by the server's end."""
 
     def begin(self) -> None:
         """Follow a server that has started. That start also shows that the process outlived any signal."""
         handle = latest_handle_of(self._coordinator)
-        self._checks, self._listers = handle.readiness_checks, handle.request_listers
-        self._listers[self] = self._list_work
-        self._checks[self] = partial(self._explain_unreadiness, handle)
-        self._checks.pop(_SIGNAL, None)
+        self._intake = handle.intake
+        self._intake.add_lister(self, self._list_work)
+        self._intake.add_check(self, partial(self._explain_unreadiness, handle))
+        self._intake.remove_server(_SIGNAL)
 
     def end(self, *, was_signalled: bool) -> None:
         """Stop following the server. After a signal, the process is exiting, although a port may be open."""
         if was_signalled:
             reason = f"a signal has stopped the server of group {self._group!r}"
-            self._checks[_SIGNAL] = lambda: reason
-        self._checks.pop(self, None)
-        self._listers.pop(self, None)
+            self._intake.add_check(_SIGNAL, lambda: reason)
+        self._intake.remove_server(self)
 
     def _explain_unreadiness(self, handle: NodeHandle) -> str | None:
         if self._is_stopping():
             return f"the server of group {self._group!r} is stopping"
-        if handle.is_lease_expired:
+        if handle.status.is_lease_expired:
             return f"the server has left group {self._group!r} until its expired lease is renewed"
         return None

@@ -109,7 +109,7 @@ async def _play(
 
     def read_votes() -> VotesByHost:
         handles = cluster.recorder.running_handles()
-        return [(host, handle.stats.votes) for host, handle in handles if host not in suspended]
+        return [(host, handle.status.stats.votes) for host, handle in handles if host not in suspended]
 
     async def sleep_until(time: float) -> None:
         nonlocal next_second

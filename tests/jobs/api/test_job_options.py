@@ -84,7 +84,7 @@ async def test_retry_moves_only_the_shard_that_raised(cluster, autojump_clock, c
     await trio.sleep(40)
     assert (cluster.shares(), cluster.overlaps) == (dict.fromkeys(HOSTS, 4), 0)
     assert len(cluster.starts) <= 12 + 1
-    assert cluster.coordinators[failures[0]]._handle.job_counts["failures"] == 1
+    assert cluster.coordinators[failures[0]]._handle.jobs.counts["failures"] == 1
     assert count_containing(warnings_in(caplog), "raised KeyError in shard 5") == 1
 
 
@@ -263,7 +263,7 @@ async def test_run_from_before_a_pause_is_cancelled_and_logged(cluster, autojump
         f"(shards: {shard}) is released",
     ]
     assert lines[2].endswith("starts here")
-    assert cluster.coordinators["a"]._handle.job_counts == {"starts": 2, "failures": 0, "overlaps": 1}
+    assert cluster.coordinators["a"]._handle.jobs.counts == {"starts": 2, "failures": 0, "overlaps": 1}
 
 
 @pytest.mark.long

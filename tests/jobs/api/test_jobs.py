@@ -236,7 +236,7 @@ async def test_claim_groups_are_hidden(cluster, autojump_clock):
     handle = cluster.coordinators["a"]._handle
     assert len(cluster.records("a")) == 1
     assert handle.snapshot.groups() == cluster.coordinators["a"].stats()["members"].keys() == {"g"}
-    assert {event.group_id for event in handle.history[1] if isinstance(event, gg.GroupEvent)} == {"g"}
+    assert {event.group_id for event in handle.status.history[1] if isinstance(event, gg.GroupEvent)} == {"g"}
     with pytest.raises(gg.InvalidValue, match="reserved"):
         cluster.coordinators["a"]._create(CLAIM_GROUPS[0])
     with pytest.raises(gg.InvalidValue, match="reserved"):
