@@ -66,6 +66,10 @@ class Poller:
         begin = max(now, progress.paused_until)
         progress.retry_at = begin + progress.wait * self._retry_factor(progress)
 
+    def set_lag(self, lag: float) -> None:
+        """Allow for this queueing delay in a socket, in seconds."""
+        self.lag = lag
+
     @property
     def deadline(self) -> float:
         """The time of the next poll, or infinity."""
