@@ -101,5 +101,5 @@ async def test_time_of_death_survives_a_stall_and_reaches_a_later_node(autojump_
             network.resume("witness")
             await trio.sleep(10)
             assert time_of_death(witness) == recorded
-            assert len(witness.departed_at) == 1
+            assert len(witness.status.departed_at) == 1
             nursery.cancel_scope.cancel()
