@@ -50,23 +50,9 @@ async def uncordon(names: Sequence[str], connection: Connection) -> int:
 async def _cordon(guest: Coordinator, names: Sequence[str], seconds: float, force: bool) -> None:
     peers = _peers_of(guest)
     cordons = sorted({one for name in names for one in await _choose_new(name, peers, force=force)})
-    old = [node for node in peers if node.version <= OLDEST_PROTOCOL]  # until 0.12.0
-    if deaf := tuple(node.name for node in _covered(old, cordons)):
-        raise GossipError(
-            f"nothing was cordoned: the release of {name_list(deaf)} ignores cordons; upgrade it"
-        )
-    if old:
-        _tell(f"{counted(len(old), 'node')} of an older release may go on calling cordoned members")
+    _check_releases(peers, cordons)
     for one in cordons:
-        kind, name = target_of(one)
-        await (guest.cordon(host=name) if kind == "host" else guest.cordon(name))
-        affected = tuple(sorted(node.name for node in _covered(peers, [one])))
-        where = (
-            f", with {name_list(affected) if affected else 'no process at present'}" if kind == "host" else ""
-        )
-        print(printable(f"cordoned {kind} {name}{where}"), flush=True)
-        if kind == "member" and re.fullmatch(f".*{DEFAULT_ID_SUFFIX}", name):
-            _tell("a restart changes this id, and so escapes the cordon; to prevent that, cordon the host")
+        await _add_cordon(guest, one, peers)
     for outage in _find_outages(snapshot_of(guest)):
         _tell(outage)
     try:
@@ -75,6 +61,31 @@ async def _cordon(guest: Coordinator, names: Sequence[str], seconds: float, forc
         _tell("interrupted; the cordon stays until 'gossipgroups uncordon'")
         raise
     print("no job and no earlier call is left there")
+
+
+def _check_releases(peers: Collection[NodeRegister], cordons: Collection[str]) -> None:
+    # until 0.12.0, which ignores cordons
+    old = [node for node in peers if node.version <= OLDEST_PROTOCOL]
+    if deaf := tuple(node.name for node in _covered(old, cordons)):
+        raise GossipError(
+            f"nothing was cordoned: the release of {name_list(deaf)} ignores cordons; upgrade it"
+        )
+    if old:
+        _tell(f"{counted(len(old), 'node')} of an older release may go on calling cordoned members")
+
+
+async def _add_cordon(guest: Coordinator, cordon: str, peers: Collection[NodeRegister]) -> None:
+    kind, name = target_of(cordon)
+    if kind == "host":
+        await guest.cordon(host=name)
+        affected = tuple(node.name for node in _covered(peers, [cordon]))
+        processes = name_list(affected) if affected else "no process at present"
+        print(printable(f"cordoned host {name}, with {processes}"), flush=True)
+    else:
+        await guest.cordon(name)
+        print(printable(f"cordoned member {name}"), flush=True)
+        if re.fullmatch(f".*{DEFAULT_ID_SUFFIX}", name):
+            _tell("a restart changes this id, and so escapes the cordon; to prevent that, cordon the host")
 
 
 def _find_outages(snapshot: Snapshot) -> Iterator[str]:

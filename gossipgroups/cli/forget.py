@@ -18,6 +18,7 @@ from gossipgroups.cli.options import Connection
 from gossipgroups.cli.query.local import LocalNode
 from gossipgroups.cli.query.remote import observe
 from gossipgroups.cli.query.sources import choose_source
+from gossipgroups.cli.query.survey import Survey
 from gossipgroups.cli.query.votes import QUERY_TIMEOUT, peers_of, run_survey, through
 from gossipgroups.discovery.names import addresses_of, system_lookup
 from gossipgroups.errors import GossipError, SeedsUnreachable, name_list
@@ -27,6 +28,7 @@ from gossipgroups.protocol.ids import Peer
 from gossipgroups.protocol.quorum.absent import AbsentNode
 from gossipgroups.protocol.registers import NodeRegister
 from gossipgroups.protocol.status import Status
+from gossipgroups.protocol.wire.messages import Absent
 from gossipgroups.settings.parsing import quoted
 from gossipgroups.settings.url import DEFAULT_PORT, format_endpoint, parse_endpoint, parse_seeds
 
@@ -42,13 +44,9 @@ async def forget(names: Sequence[str], connection: Connection, selector: str | N
     peers = peers_of(observation, (node.node_id for node in live))
 
     lists = await run_survey(connection, peers, connection.join_timeout)
-    absent = {
-        entry.node_id: AbsentNode.decode(entry, 0.0)
-        for answer in lists.answers.values()
-        for entry in answer.absentees
-    }
+    absent = {node.node_id: node for node in _absent_in(lists.answers.values())}
     silent = [registers[node_id] for node_id in lists.unfinished]
-    seeds = {host for awaited in lists.awaited.values() if awaited for host in awaited.silent}
+    seeds = _silent_seeds_in(lists)
     node_names, hosts = await _resolve_names(names, [*absent.values(), *live], seeds)
     node_names += [node.node_id.hex() for node in absent.values() if node.address.host in hosts]
     chosen = choose_nodes(node_names, absent.values(), live, silent, seeds)
@@ -68,17 +66,23 @@ async def forget(names: Sequence[str], connection: Connection, selector: str | N
     for host in hosts:
         print(printable(f"forgot the seed {host}; if it no longer exists, remove it from the seeds too"))
     print(f"told {counted(len(peers), 'node')}")
-    still_absent = [
-        AbsentNode.decode(entry, 0.0)
-        for one in told.answers.values()
-        if one.is_waiting
-        for entry in one.absentees
-    ]
-    still_silent = {host for awaited in told.awaited.values() if awaited for host in awaited.silent}
-    if rest := _describe(still_absent) or printable(", ".join(sorted(still_silent))):
+    _report_remaining_wait(told)
+    return 0
+
+
+def _absent_in(answers: Iterable[Absent]) -> list[AbsentNode]:
+    return [AbsentNode.decode(entry, 0.0) for answer in answers for entry in answer.absentees]
+
+
+def _silent_seeds_in(survey: Survey) -> set[str]:
+    return {host for awaited in survey.awaited.values() if awaited for host in awaited.silent}
+
+
+def _report_remaining_wait(survey: Survey) -> None:
+    absent = _absent_in(answer for answer in survey.answers.values() if answer.is_waiting)
+    if rest := _describe(absent) or printable(", ".join(sorted(_silent_seeds_in(survey)))):
         sys.stdout.flush()
         print(f"jobs may still wait for {rest}; see 'gossipgroups jobs'", file=sys.stderr)
-    return 0
 
 
 def _choose_connection(connection: Connection, selector: str | None) -> Connection:
@@ -139,17 +143,22 @@ def choose_nodes(
         if namesakes and (not found or any(node.node_id in listed_ids for node in namesakes)):
             raise _refusal(f"{quoted(name)} is alive: {_describe(namesakes)}. Stop it instead")
         if not found:
-            known = f"the absent nodes are {_describe(absent)}" if absent else "no node is absent"
-            if seeds:
-                known += f", and the silent seeds are {printable(', '.join(sorted(seeds)))}"
-            unasked = (
-                f", but {name_list(tuple(sorted(n.name for n in silent)))} did not answer" if silent else ""
-            )
-            raise _refusal(
-                f"{quoted(name)} is not the name, id or address of an absent node; {known}{unasked}"
-            )
+            known = _describe_known(absent, silent, seeds)
+            raise _refusal(f"{quoted(name)} is not the name, id or address of an absent node; {known}")
         chosen |= {node.node_id: node for node in found}
     return sorted(chosen.values(), key=lambda node: (node.name, node.node_id))
+
+
+def _describe_known(
+    absent: Collection[AbsentNode], silent: Collection[NodeRegister], seeds: Collection[str]
+) -> str:
+    """List what could have been forgotten, and the nodes that may know of more."""
+    text = f"the absent nodes are {_describe(absent)}" if absent else "no node is absent"
+    if seeds:
+        text += f", and the silent seeds are {printable(', '.join(sorted(seeds)))}"
+    if silent:
+        text += f", but {name_list(tuple(sorted(node.name for node in silent)))} did not answer"
+    return text
 
 
 def _matches(node: Named, name: str) -> bool:

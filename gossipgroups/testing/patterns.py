@@ -65,20 +65,24 @@ class Patterns:
         if Pause in faults:
             self._silences.append(Pause)
 
-        self._weights: dict[Pattern | None, int] = {None: PLAIN_WEIGHT}
-        if self._exits:
-            self._weights[self._interrupt_starts] = 6
-        if self._exits and len(self._targets) > 1:
-            self._weights[self._restart_in_turn] = 2
-            self._weights[self._restart_together] = 1
-        if self._silences and self._losable:
-            self._weights[self._fall_silent] = 2
-        if Crash in faults and Stop in faults and self._losable:
-            self._weights[self._lose_while_draining] = 1
-        if self._exits and BadLines in faults:
-            self._weights[self._exit_during_transfers] = 2
-        if Crash in faults and Busy in faults and self._losable:
-            self._weights[self._hang_and_reboot] = 3
+        self._weights = self._weigh_patterns(faults)
+
+    def _weigh_patterns(self, faults: Collection[type[Step]]) -> dict[Pattern | None, int]:
+        """Return the weight of each pattern that is possible. `None` stands for no pattern."""
+        can_exit = bool(self._exits)
+        can_restart_several = can_exit and len(self._targets) > 1
+        can_lose_machine = Crash in faults and bool(self._losable)
+        table: list[tuple[Pattern | None, int, bool]] = [
+            (None, PLAIN_WEIGHT, True),
+            (self._interrupt_starts, 6, can_exit),
+            (self._restart_in_turn, 2, can_restart_several),
+            (self._restart_together, 1, can_restart_several),
+            (self._fall_silent, 2, bool(self._silences and self._losable)),
+            (self._lose_while_draining, 1, can_lose_machine and Stop in faults),
+            (self._exit_during_transfers, 2, can_exit and BadLines in faults),
+            (self._hang_and_reboot, 3, can_lose_machine and Busy in faults),
+        ]
+        return {pattern: weight for pattern, weight, is_possible in table if is_possible}
 
     def draw(self, rng: Random, most: int) -> Actions:
         """Return the beginning of a schedule, which may be empty, with at most `most` faults."""

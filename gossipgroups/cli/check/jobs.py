@@ -45,20 +45,25 @@ def _diagnose_job(row: Fields) -> Finding | None:
     has_tick_raised = row["ticks"] is not None and row["ticks"]["outcome"] == "raised"
     if not (troubled or row["ended"] or row["problem"] or has_tick_raised):
         return None
-    job, keys = summarise(row), row["named_keys"]
-    is_down = keys["failing"] > keys["running"] if keys else bool(troubled) and _is_mostly_idle(row)
-    is_down = is_down or all(one["cordoned"] or one["unfilled"] for one in row["members"])
+    job = summarise(row)
     causes = [*job["warnings"], *map(name_of, troubled[:MAX_NAMES])]
     name = f"job {row['key']!r}" if row["key"] else "the job"
     text = (
         f"{name} of group {row['group_id']!r}: {job['state']}; {'; '.join(causes)}. See 'gossipgroups jobs'"
     )
-    return (error if is_down else note)(Cause.JOBS, printable(text))
+    if _is_down(row, has_troubled_member=bool(troubled)):
+        return error(Cause.JOBS, printable(text))
+    return note(Cause.JOBS, printable(text))
 
 
-def _is_mostly_idle(row: Fields) -> bool:
-    idle: int = sum(last - first + 1 for first, last in row["not_running"])
-    return 2 * idle > (row["shards"] or 1)
+def _is_down(row: Fields, *, has_troubled_member: bool) -> bool:
+    """Return whether most of a job's work is not being done, for a reason that a move does not explain."""
+    if all(member["cordoned"] or member["unfilled"] for member in row["members"]):
+        return True
+    if keys := row["named_keys"]:
+        return bool(keys["failing"] > keys["running"])
+    idle_count: int = sum(last - first + 1 for first, last in row["not_running"])
+    return has_troubled_member and 2 * idle_count > (row["shards"] or 1)
 
 
 def _diagnose_doubt_timeouts(workers: Iterable[Witness]) -> Iterator[Finding]:

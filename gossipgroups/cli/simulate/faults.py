@@ -52,25 +52,8 @@ class Fault:
     @classmethod
     def parse(cls, table: Mapping[str, object]) -> Fault:
         """Parse one `[[fault]]` table. Raises `InvalidValue`."""
-        actions = [key for key in table if key in OUTAGES]
-        known = cls.known_keys(table)
-        unknown = next((key for key in table if key not in known), "")
-        if not actions and not values.suggest_key(unknown, OUTAGES):  # a misspelt kind is named below
-            raise InvalidValue(
-                f"it names no kind of fault; add one of {', '.join(OUTAGES)} with the affected nodes as its "
-                'value, as in kill = 2 or cut = "zone1"'
-            )
-        values.check_keys(table, known)
-        if len(actions) != 1:
-            raise InvalidValue(f"expected exactly one of {', '.join(OUTAGES)}, got {len(actions)}")
-        [action] = actions
-        for key in {"restart": (), "add": ("for", "every", "batch")}.get(action, ("every", "batch")):
-            if key in table:
-                raise InvalidValue(f"{action} does not take {key!r}; remove it")
-        if action == "lossy" and "loss" not in table:
-            raise InvalidValue(
-                'lossy needs a loss rate; add loss = "30%", or as a flag write --lossy zone3=30%'
-            )
+        action = cls._find_action(table)
+        _check_keys_of(action, table)
         duration = RESTART_DOWNTIME if action == "restart" else inf
         if "for" in table:
             duration = values.seconds(table["for"], "'for'")
@@ -89,6 +72,23 @@ class Fault:
             loss=values.fraction(table.get("loss", 0), "the loss"),
         )
 
+    @classmethod
+    def _find_action(cls, table: Mapping[str, object]) -> str:
+        """Return the one key that names a kind of fault, after checking that all keys are known."""
+        actions = [key for key in table if key in OUTAGES]
+        known = cls.known_keys(table)
+        first_unknown = next((key for key in table if key not in known), "")
+        is_misspelt = bool(values.suggest_key(first_unknown, OUTAGES))  # `check_keys` then suggests the kind
+        if not actions and not is_misspelt:
+            raise InvalidValue(
+                f"it names no kind of fault; add one of {', '.join(OUTAGES)} with the affected nodes as its "
+                'value, as in kill = 2 or cut = "zone1"'
+            )
+        values.check_keys(table, known)
+        if len(actions) != 1:
+            raise InvalidValue(f"expected exactly one of {', '.join(OUTAGES)}, got {len(actions)}")
+        return actions[0]
+
     @property
     def added(self) -> int:
         """The number of new nodes."""
@@ -106,6 +106,16 @@ class Fault:
         if self.action == "lossy":
             return f"lose {100 * self.loss:g}% of the packets of {target}{length}"
         return f"{self.action.replace('_', ' ')} {target}{length}"
+
+
+def _check_keys_of(action: str, table: Mapping[str, object]) -> None:
+    """Raise `InvalidValue` if a fault has a key of another kind of fault, or lacks one of its own."""
+    is_applicable = {"for": action != "add", "every": action == "restart", "batch": action == "restart"}
+    for key, applies in is_applicable.items():
+        if key in table and not applies:
+            raise InvalidValue(f"{action} does not take {key!r}; remove it")
+    if action == "lossy" and "loss" not in table:
+        raise InvalidValue('lossy needs a loss rate; add loss = "30%", or as a flag write --lossy zone3=30%')
 
 
 _Plan = dict[int, tuple[float, float]]
