@@ -1,8 +1,7 @@
-"""Parses and formats endpoints ("127.0.0.1:7946"), seed lists and coordinator URLs ("gossip://…").
+"""Parses endpoints ("127.0.0.1:7946"), seed lists and coordinator URLs ("gossip://…").
 
 Flags, environment variables and tooz options reach `parse_url` as overrides, so they share its syntax.
-Errors state the invalid part, its value and the expected form. Values round-trip through formatting and
-parsing. No names are resolved here.
+Errors state the invalid part, its value and the expected form. No names are resolved here.
 """
 
 import ipaddress
@@ -10,10 +9,9 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from itertools import islice
-from math import inf
 from types import MappingProxyType
 from typing import Any
-from urllib.parse import parse_qsl, quote, unquote, urlencode
+from urllib.parse import parse_qsl, quote, unquote
 
 from gossipgroups.config import PRESETS, Config
 from gossipgroups.errors import InvalidValue, LimitExceeded, hides_variables, without_password
@@ -22,7 +20,6 @@ from gossipgroups.protocol.keys import looks_like_key
 from gossipgroups.settings.mistakes import fault_in_name, purpose_of
 from gossipgroups.settings.parsing import (
     CONFIG_FIELDS,
-    FOREVER,
     HIDDEN,
     parse_boolean,
     parse_overrides,
@@ -249,7 +246,7 @@ def _parse_port(text: str) -> int:
 
 @dataclass(frozen=True)
 class GossipUrl:
-    """A parsed `gossip://` URL. `str()` returns a URL that parses to an equal value.
+    """A parsed `gossip://` URL.
 
     - `seeds`: "host:port" strings, or `None` to use the per-user directory.
     - `join_timeout`: in seconds.
@@ -311,24 +308,6 @@ class GossipUrl:
         }
         del shown["stated"], shown["redacted"]
         return f"GossipUrl({', '.join(f'{name}={value!r}' for name, value in shown.items())})"
-
-    def __str__(self) -> str:
-        query = {"bind": self.bind, "preset": self.preset, "join_timeout": repr(self.join_timeout)}
-        if self.advertise is not None:
-            query["advertise"] = self.advertise
-        if self.start_alone:
-            query["start_alone"] = "yes"
-        if self.keys is not None:
-            query["keys"] = self.keys
-        if self.namespace is not None:
-            query["namespace"] = self.namespace
-        query |= {name: FOREVER if value == inf else repr(value) for name, value in self.overrides.items()}
-        query |= self.options
-        cluster = quote(self.cluster, safe="", errors="surrogateescape")
-        return (
-            f"gossip://{','.join(self.seeds or ())}/{cluster}?"
-            f"{urlencode(query, errors='surrogateescape', quote_via=quote, safe=':[]')}"
-        )
 
 
 @hides_variables

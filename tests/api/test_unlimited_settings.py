@@ -16,6 +16,7 @@ from gossipgroups.settings.url import parse_url
 from gossipgroups.tooz.options import read_options
 from sims.schedules.document import BadDocument, dump, load
 from tests.support.commands import connection_of
+from tests.support.urls import format_url
 
 LIMITED = "gossip://?doubt_timeout=30"
 SPELLINGS = {
@@ -33,11 +34,11 @@ def test_every_source_accepts_the_same_spellings_and_overrides_a_limit(monkeypat
     assert resolve_settings(url, {}).config == wanted
     assert connection_of(node_options, LIMITED, "--set", f"doubt_timeout={text}").config == wanted
     assert read_options(urlsplit(LIMITED), {"doubt_timeout": text}).resolved.config == wanted
-    assert parse_url(str(parse_url(url))) == parse_url(url)
+    assert parse_url(format_url(parse_url(url))) == parse_url(url)
 
 
 def test_infinity_is_written_as_forever():
-    assert "doubt_timeout=forever" in str(parse_url(LIMITED, {"doubt_timeout": math.inf}))
+    assert "doubt_timeout=forever" in format_url(parse_url(LIMITED, {"doubt_timeout": math.inf}))
     assert read_options(urlsplit(LIMITED), {"doubt_timeout": math.inf}).resolved.config == Config()
 
 

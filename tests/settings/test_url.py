@@ -29,6 +29,7 @@ from gossipgroups.settings.url import (
     parse_url,
 )
 from gossipgroups.testing import SimulatedNetwork
+from tests.support.urls import format_url
 
 # st.characters() and regex strategies build Unicode tables first, which trips Hypothesis's too_slow health
 # check when its cache is cold.
@@ -196,7 +197,7 @@ def test_blank_known_option_is_kept_and_ignored() -> None:
     url = parse_url("gossip://10.0.0.1?bind=&preset=&join_timeout=&advertise=")
     assert (url.bind, url.preset, url.join_timeout, url.advertise) == ("0.0.0.0:0", "lan", 5.0, None)
     assert url.options == {"bind": "", "preset": "", "join_timeout": "", "advertise": ""}
-    assert parse_url(str(url)) == url
+    assert parse_url(format_url(url)) == url
 
 
 def test_bind_without_port_uses_default_port() -> None:
@@ -284,7 +285,7 @@ def test_cluster_name_limit_counts_bytes() -> None:
 
 @given(urls)
 def test_url_round_trip(url: GossipUrl) -> None:
-    assert parse_url(str(url)) == url
+    assert parse_url(format_url(url)) == url
 
 
 @given(st.text("gosip:/?#&=%[],.@0123456789abf +", max_size=60))
@@ -294,7 +295,7 @@ def test_arbitrary_url_parses_or_is_rejected(text: str) -> None:
             url = parse_url(candidate)
         except GossipError:
             continue
-        assert parse_url(str(url)) == url
+        assert parse_url(format_url(url)) == url
         assert url.join_timeout > 0
         assert all(parse_endpoint(seed)[1] > 0 for seed in url.seeds or ())
         assert url.preset in PRESETS
@@ -349,7 +350,7 @@ def test_at_sign_in_the_path_of_a_key_file_hides_no_error(first, option, cause) 
 def test_keys_option_accepts_path_or_environment_variable() -> None:
     url = parse_url("gossip://a:1/c?keys=/etc/cluster.keys")
     assert url.keys == "/etc/cluster.keys"
-    assert parse_url(str(url)) == url
+    assert parse_url(format_url(url)) == url
     assert parse_url("gossip://a:1/c?keys=env:OUR_KEYS").keys == "env:OUR_KEYS"
     for wrong in (
         "",
