@@ -87,10 +87,9 @@ class KeyFile:
         if status.st_mode & stat.S_IROTH and not self._warned:
             self._warned = True
             logger.warning(
-                "key file %(path)r can be %(mode)s by every user of this machine; restrict access with "
+                "key file %(path)r can be read by every user of this machine; restrict access with "
                 "'chmod 600'",
                 path=str(self.path),
-                mode="read",
             )
 
     def _read(self) -> bytes:

@@ -7,17 +7,17 @@ import trio
 
 from gossipgroups import Address, SeedsUnreachable, open_coordinator
 from gossipgroups.cli.check.command import resolve_seeds
-from gossipgroups.cli.options import Connection
+from gossipgroups.cli.options import node_options
 from gossipgroups.cli.query.remote import observe
 from gossipgroups.discovery.seeds import SYSTEM
-from gossipgroups.settings.precedence import resolve_settings
 from gossipgroups.transport.udp.kernel import KernelDatagrams
+from tests.support.commands import connection_of
 from tests.support.nodes import a_peer
 from tests.support.waiting import free_port
 
 
 def connection_to(url):
-    return Connection.from_settings(resolve_settings(url, {}))
+    return connection_of(node_options, url)
 
 
 async def test_observer_does_not_spin_on_closed_port(monkeypatch):
