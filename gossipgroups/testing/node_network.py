@@ -33,6 +33,10 @@ class NodeNetwork:
     """The simulated implementation of `gossipgroups.transport.network.Network`."""
 
     open_to_strangers = False
+    """No process outside the test can reach this network.
+
+    :meta private:
+    """
 
     def __init__(self, udp: SimulatedUdp) -> None:
         self._udp = udp
@@ -44,7 +48,10 @@ class NodeNetwork:
         self._clock_offsets: dict[str, float] = {}
 
     async def bind(self, bind: Address) -> SimulatedDatagrams:
-        """Open a socket on the calling program's host."""
+        """Open a socket on the calling program's host.
+
+        :meta private:
+        """
         await trio.lowlevel.checkpoint()
         process = self._calling_process()
         host, requested = LOOPBACK if process is None else process.host, ipaddress.ip_address(bind.host)
@@ -56,7 +63,10 @@ class NodeNetwork:
         return self._udp.bind(bind, process, follows_host=follows_host)
 
     def connections(self, datagrams: Datagrams, config: Config) -> SimulatedConnections | None:
-        """Return a coordinator's TCP connections, or `None` if they are disabled."""
+        """Return a coordinator's TCP connections, or `None` if they are disabled.
+
+        :meta private:
+        """
         address = datagrams.address
         return (
             self._udp.tcp.open(address, self._udp.random_numbers("tcp", address))
@@ -65,45 +75,75 @@ class NodeNetwork:
         )
 
     def address_finder(self, datagrams: Datagrams, advertised: Address) -> AddressFinder:
-        """Return an `AddressFinder` that detects changes to the host's address."""
+        """Return an `AddressFinder` that detects changes to the host's address.
+
+        :meta private:
+        """
         return HostAddress(datagrams, advertised)
 
     async def look_up(self, name: str) -> Sequence[str]:
-        """Resolve a host name. The result is empty if the name is unknown."""
+        """Resolve a host name. The result is empty if the name is unknown.
+
+        :meta private:
+        """
         await trio.lowlevel.checkpoint()
         return self._names.get(name.lower(), ())
 
     async def look_up_service(self, service: str) -> Sequence[tuple[str, int]]:
-        """Resolve an SRV name to (host, port) pairs. The result is empty if the name is unknown."""
+        """Resolve an SRV name to (host, port) pairs. The result is empty if the name is unknown.
+
+        :meta private:
+        """
         await trio.lowlevel.checkpoint()
         return self._services.get(service.lower(), ())
 
     def directory(self, cluster: str, *, for_siblings: bool = False) -> SharedDirectory:
-        """Return the directory of a cluster."""
+        """Return the directory of a cluster.
+
+        :meta private:
+        """
         return self.neighbours("", cluster)
 
     def neighbours(self, service: str, cluster: str) -> SharedDirectory:
-        """Return the directory that simulates mDNS for a service and cluster."""
+        """Return the directory that simulates mDNS for a service and cluster.
+
+        :meta private:
+        """
         return SharedDirectory(self._announced.setdefault((service, cluster), set()), self._udp)
 
     def local_nodes(self) -> SimulatedLocalNodes:
-        """Return the substitute for the per-user sockets."""
+        """Return the substitute for the per-user sockets.
+
+        :meta private:
+        """
         return self._local_nodes
 
     def random_source(self, address: Address) -> Random:
-        """Return an RNG derived from the seed, the address and the number of times it was bound."""
+        """Return an RNG derived from the seed, the address and the number of times it was bound.
+
+        :meta private:
+        """
         return self._udp.random_numbers("node", address)
 
     def entropy(self, address: Address) -> Entropy:
-        """Return a deterministic, insecure source of random bytes, derived from the seed and the address."""
+        """Return a deterministic, insecure source of random bytes, derived from the seed and the address.
+
+        :meta private:
+        """
         return self._udp.random_numbers("entropy", address).randbytes
 
     def wall_time(self, datagrams: Datagrams) -> float:
-        """Return the virtual wall time on a socket's host."""
+        """Return the virtual wall time on a socket's host.
+
+        :meta private:
+        """
         return WALL_TIME_AT_ZERO + trio.current_time() + self._clock_offsets.get(datagrams.address.host, 0.0)
 
     def spawn(self, run: Callable[[], Awaitable[None]], abandon: Callable[[Exception], None]) -> None:
-        """Run a coordinator alongside the calling asyncio or blocking program."""
+        """Run a coordinator alongside the calling asyncio or blocking program.
+
+        :meta private:
+        """
         process = self._calling_process()
         if process is None or process.loop is None:
             raise InvalidValue(
@@ -113,7 +153,10 @@ class NodeNetwork:
         process.start_daemon(run)
 
     def start_in_process(self, run: Callable[[], Awaitable[None]]) -> bool:
-        """Run a coordinator alongside the calling trio program, and return whether there is one."""
+        """Run a coordinator alongside the calling trio program, and return whether there is one.
+
+        :meta private:
+        """
         if (process := self._calling_process()) is not None:
             process.start_daemon(run)
         return process is not None
