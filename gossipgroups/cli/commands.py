@@ -172,19 +172,22 @@ def demo(nodes: int, preset: str, http: str | None, as_json: bool) -> None:
 @click.option(
     "--alone",
     is_flag=True,
-    help="Start a new cluster without discovering peers. With --seeds: start one only if no seed replies.",
+    help="Start a new cluster, ignoring local nodes and GOSSIPGROUPS_SEEDS. With --seeds or seeds in the "
+    "URL: start one only if no seed replies, and join them once they do.",
 )
 @click.option(
     "--stdin",
     is_flag=True,
     help="Read operations from standard input, one per line (create GROUP, delete GROUP, join GROUP [JSON], "
-    "update GROUP JSON, leave GROUP). The node stops at end of input.",
+    "update GROUP JSON, leave GROUP). For names with spaces, write a JSON array: "
+    '["join", "my group"]. The node stops at end of input.',
 )
 @click.option(
     "--on-change",
     metavar="COMMAND",
     help="Run this command, without a shell, at startup and after changes to each --watch group (or else "
-    "each --group). It reads the group's view as JSON on standard input. Failed runs are retried.",
+    "each --group). It reads the group's view as JSON on standard input. Its output goes to standard "
+    "error. Failed runs are retried.",
 )
 @click.option(
     "--on-change-timeout", metavar="DURATION", help="Time limit for one run of the command.  [default: 60s]"
@@ -373,6 +376,8 @@ def forget(*, names: tuple[str, ...], selector: str | None, **flags: Any) -> Non
 
     NAME is a node's name, id or address, or a host. 'gossipgroups jobs' lists those that jobs wait for.
     First make sure that they are down: if they are only cut off, their jobs may run twice.
+
+    The command tells every live node over UDP, so run it where it reaches them all.
 
     The exit status is 1 if a NAME is alive or unknown, in which case nothing is forgotten, or if some node
     could not be told.

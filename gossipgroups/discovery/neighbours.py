@@ -226,7 +226,8 @@ def _own_hosts(advertised: str) -> list[str]:
     """Return the addresses to announce.
 
     The advertised one is not enough: it follows the default route, which may be a VPN that neighbours cannot
-    reach, and it is loopback if there is no route.
+    reach, and it is loopback if there is no route. A node that advertises the VPN's address can be declared
+    dead once before it switches, which binding to the local network's address prevents.
     """
     if ":" in advertised:  # an IPv6 socket receives no IPv4
         return [advertised]

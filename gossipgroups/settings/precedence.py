@@ -1,6 +1,9 @@
 """Combines the sources of a node's settings, for every API and command.
 
 Arguments win over the URL, the URL over the environment, and that over the defaults, setting by setting.
+
+The variables apply to every coordinator of a process, and are read when it is created. If they give a fixed
+port, a second coordinator therefore needs its own `bind` or `listener_port`.
 """
 
 import os

@@ -1,4 +1,4 @@
-"""Generates the tables and the lists of `Config` fields in docs/configuration.md, for `tests.samples`."""
+"""Generates the table and the lists of `Config` fields in docs/configuration.md, for `tests.samples`."""
 
 import ast
 import inspect
@@ -12,6 +12,7 @@ from gossipgroups.settings.parsing import FOREVER
 from tests.docs.wrapping import filled
 
 PAGE = Path(__file__).parents[2] / "docs" / "configuration.md"
+MARKER = "<!-- generated from config.py: python -m tests.samples -->\n"
 PRESETS = ("lan", "local", "wan")
 LINKS = {
     "busy_timeout": "#busy-processes",
@@ -32,7 +33,7 @@ FOR_EXPERIMENTS = (
     "join_retry",
     "stall_tolerance",
 )
-"""The fields that no guide tells a user how to choose. They have the second table."""
+"""The fields that no guide tells a user how to choose. The page only names them."""
 
 
 def descriptions() -> dict[str, str]:
@@ -65,8 +66,9 @@ def meanings(names: list[str]) -> str:
 
 
 def updated(page: str) -> str:
-    """Return the page with current tables and lists."""
-    before, between, after = re.split(r"^\| field \|.*\n(?:\|.*\n)+\n(?:[- ] .*\n)+", page, flags=re.M)
+    """Return the page with the current table and lists."""
+    before, after = re.split(r"^\| field \|.*\n(?:\|.*\n)+\n(?:[- ] .*\n)+", page, flags=re.M)
+    between, marker, _ = after.partition(MARKER)
     for_users = [field.name for field in fields(Config) if field.name not in FOR_EXPERIMENTS]
-    first, second = (f"{table(names)}\n{meanings(names)}" for names in (for_users, list(FOR_EXPERIMENTS)))
-    return f"{before}{first}{between}{second}{after}"
+    others = "\n".join(filled(", ".join(f"`{name}`" for name in FOR_EXPERIMENTS) + ".", ""))
+    return f"{before}{table(for_users)}\n{meanings(for_users)}{between}{marker}{others}\n"

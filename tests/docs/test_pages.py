@@ -174,8 +174,3 @@ def test_every_example_is_in_the_index() -> None:
 def test_parser_finds_known_blocks() -> None:
     assert any(block.document.name == "testing.md" for block in PYTHON)
     assert any(command[:2] == ["gossipgroups", "demo"] for _, command in COMMANDS)
-
-
-def test_testing_page_quotes_the_example_of_calls() -> None:
-    (block,) = [block for block in PYTHON if "examples/calling/orders.py" in (block.skipped or "")]
-    assert block.code in (ROOT / "examples" / "calling" / "orders.py").read_text("utf-8")

@@ -110,6 +110,7 @@ def guard(frame: FrameType, event: str, function: Any) -> None:
             f"replaced, such as an item of a list; call {name}() directly for virtual time"
         )
     elif isinstance(lock := function.__self__, LockType) and lock.locked() and not _is_standard(frame):
+        # A wait for a real `RLock`, or inside a C extension, goes unnoticed.
         _warn("a lock that was created before the simulation waits in real time; create it in the program")
 
 

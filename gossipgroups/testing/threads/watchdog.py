@@ -88,7 +88,8 @@ def _break_stall(run: VirtualTime, trio_thread: int, sample: _Sample, *, is_bloc
     is_first_attempt = not run.is_aborted
     run.abort(
         f"virtual time stood still for {turns.STALL_TIMEOUT:g} s: a loop never waits, or something "
-        "waits for I/O or for a lock that was created before the simulation:\n"
+        "waits for I/O or for a lock that was created before the simulation, or through a reference to "
+        "threading.Lock that was saved before it, such as a dataclass's default_factory:\n"
         + "".join(traceback.format_stack(sample.frame))
     )
     if not sample.is_in_task or run.error is None:

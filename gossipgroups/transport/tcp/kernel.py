@@ -2,6 +2,8 @@
 
 Coordinators in a process that bind the same host share one listener. When the last one stops, the listener
 and its accepted connections close, which peers interpret as the process exiting.
+
+Processes that share a public address behind NAT need different ports.
 """
 
 import errno

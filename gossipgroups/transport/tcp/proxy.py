@@ -6,7 +6,8 @@ mark, and MSS clamping only lowers it, whereas a proxy anywhere on the path anno
 
 Only Linux is known to mark. For other listeners, only a proxy in this network namespace is detected: Linux
 then counts an accepted connection here while `connect` runs. A quick handshake alone proves nothing, because
-a container on the same machine replies as quickly.
+a container on the same machine replies as quickly. A dead process behind an undetected proxy counts as busy,
+unless it has `busy_timeout=0`.
 """
 
 import socket
