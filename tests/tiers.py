@@ -20,7 +20,7 @@ MARKS = {
     "harness": "a slow test of a checker, an experiment or a benchmark, instead of the library; implies long",
 }
 
-_BENCHMARKS = ("calling", "cost", "peers", "soak")
+_BENCHMARKS = ("calling", "peers", "soak")
 MARKS_BY_PREFIX = {
     "tests/compat/": "long",
     "tests/docs/": "long",

@@ -22,10 +22,7 @@ NAMES = (
     "periodic",
     "updates",
     "detection",
-    "regions",
-    "overload",
     "partition",
-    "restarts",
     "ablation",
 )
 """All experiments, in the order of the report."""

@@ -6,7 +6,6 @@ blocked.
 
 import json
 import os
-import signal
 import subprocess
 import sys
 from collections.abc import AsyncIterator, Callable, Sequence
@@ -110,18 +109,10 @@ class WorkerProcess:
         elif message["id"] in self._replies:
             self._replies[message["id"]].send_nowait(message)
 
-    def signal(self, number: signal.Signals) -> None:
-        """Send a signal to the process."""
-        self._process.send_signal(number)
-
     async def end(self) -> None:
         """Kill the process and wait for it to exit."""
         with suppress(ProcessLookupError):
             self._process.kill()
-        await self.exited()
-
-    async def exited(self) -> None:
-        """Wait for the process to exit."""
         await self._process.wait()
 
 

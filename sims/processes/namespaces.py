@@ -136,17 +136,6 @@ class Network:
         """Connect or disconnect one node."""
         await _ip("-n", self._hub, "link", "set", f"port{node}", "up" if up else "down")
 
-    async def set_tcp(self, node: int, *, up: bool) -> None:
-        """Allow or drop a node's outgoing TCP. Without it, a stopped process looks like a frozen machine."""
-        await _ip("-n", self._nodes[node], "rule", "delete" if up else "add", "ipproto", "tcp", "blackhole")
-
-    async def lose(self, fraction: float) -> None:
-        """Make every node drop a random fraction of the IP packets that it receives. Requires nftables."""
-        rule = f"iifname eth0 numgen random mod 1000000 <= {max(0, round(fraction * 1_000_000) - 1)} drop"
-        table = f"table ip loss {{ chain input {{ type filter hook input priority 0; {rule}; }}; }}"
-        for prefix in self.prefixes:
-            await trio.run_process([*prefix, "nft", table])
-
     async def remove(self) -> None:
         """Delete the namespaces, even after an incomplete setup."""
         for name in (*self._nodes, self._hub):

@@ -79,11 +79,9 @@ class Worker:
             "create": partial(self._operate, Coordinator.create_group),
             "join": partial(self._operate, Coordinator.join_group),
             "leave": partial(self._operate, Coordinator.leave_group),
-            "enter": self._enter,
             "populate": self._populate,
             "populated": self._wait_populated,
             "churn": self._churn,
-            "shards": self._shards,
             "close": self._close,
             "members": self._members,
             "counters": self._counters,
@@ -219,14 +217,6 @@ class Worker:
         await operation(coordinator, group)
         return {"called": called, "returned": stamp()}
 
-    async def _enter(self, name: str, group: str) -> dict[str, Any]:
-        """Watch a group and join it, creating it if necessary. Return the members that it already had."""
-        coordinator = self._instances[name].coordinator
-        reply = await self._observe([name], [group])
-        reply["members"] = sorted(coordinator.get_members(group)) if group in coordinator.get_groups() else []
-        await coordinator.join_group(group, create=True, wait=False)
-        return reply
-
     async def _populate(self, hosted: int | None) -> dict[str, Any]:
         """Concurrently join this many hosted members on each coordinator or, with null, its own member."""
 
@@ -275,24 +265,6 @@ class Worker:
                 nursery.start_soon(change, due, number % 2 == 0)
         load = (time.process_time() - cpu) / (stamp() - began)
         return {"delays": delays, "unconverged": converged.count(False), "load": load}
-
-    async def _shards(
-        self, name: str, group: str, count: int, majority: dict[str, Any] | None, min_members: int
-    ) -> dict[str, Any]:
-        """Start to hold shards, and record each start and end."""
-
-        async def hold(shard: int) -> None:
-            self._record(name, "started", str(shard), stamp(), True)
-            try:
-                await trio.sleep_forever()
-            finally:
-                self._record(name, "ended", str(shard), stamp(), True)
-
-        instance = self._instances[name]
-        lease = None if majority is None else gossipgroups.Majority(**majority)
-        run = partial(gossipgroups.run_shards, majority=lease, min_members=min_members)
-        instance.nursery.start_soon(run, instance.coordinator, group, count, hold)
-        return {}
 
     async def _close(self, name: str) -> dict[str, Any]:
         """Stop a coordinator gracefully, as leaving its block does."""

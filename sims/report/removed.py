@@ -49,6 +49,30 @@ REMOVED = {
             "Each cluster runs for an hour under packet loss, without crashes or stalls.\n\n"
             "Its replacement is python -m sims run --nodes 32 --loss 5% --duration 1h.",
         ),
+        Removed(
+            "regions",
+            "Five regions: changes, crashes, partitions and idle traffic",
+            "the lower bound on convergence time at these latencies",
+            "Nodes run in Washington, Frankfurt, Tokyo, Sydney and São Paulo, with one cloud provider's "
+            "measured latencies and the lan and wan presets.\n\n"
+            "Its replacement is python -m sims run, with --zones and --zone-latency.",
+        ),
+        Removed(
+            "overload",
+            "Overload and recovery",
+            "the recovery bounds that the timers imply",
+            "All nodes, or a quarter of them, are starved of CPU. The experiment measures the time from the "
+            "end of the overload until the cluster has recovered.\n\n"
+            "Its replacement is tests/protocol/swim/test_cpu_starvation.py.",
+        ),
+        Removed(
+            "restarts",
+            "Restarts in a cluster with many tombstones",
+            "a cluster without tombstones",
+            "Five coordinators run continuously while a sixth is killed and restarted with the same address "
+            "and member id. The experiment measures whether the sixth starts with a complete view, whether "
+            "it can join, and the total cost of a restart.",
+        ),
     )
 }
 

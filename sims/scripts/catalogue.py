@@ -54,10 +54,7 @@ SCRIPTS = {
         "sims.experiments.periodic": Script("extra and missed periodic runs", 10 * MINUTE, 10),
         "sims.experiments.updates": Script("continuous capability updates", 20 * MINUTE, 10),
         "sims.experiments.detection": Script("crashes under loss and stalls", HOURS, 30),
-        "sims.experiments.regions": Script("a cluster on five continents", 30 * MINUTE, 40),
-        "sims.experiments.overload": Script("recovery from CPU starvation", 40 * MINUTE, 20),
         "sims.experiments.partition": Script("recovery from partitions", 30 * MINUTE, 40),
-        "sims.experiments.restarts": Script("restarts among many tombstones", 2 * MINUTE, 5),
         "sims.experiments.ablation": Script(
             "the gain from each mechanism", 20 * MINUTE, 30, quick_form="--quick --max-nodes 8"
         ),
@@ -69,7 +66,6 @@ SCRIPTS = {
         "sims.nemesis plant": Script("show that its checks can fail", 10 * MINUTE, 10, "alternation"),
         "sims.hostile": Script("floods, forgeries and replays", 5 * MINUTE, 60, "--seconds 4"),
         "sims.soak": Script("memory leaks under load", 20 * MINUTE, 90, "--minutes 1"),
-        "sims.run.real": Script("a scenario, simulated and real", 90),
     },
     "Benchmarks, which measure this machine": {
         "sims.peers": Script(
@@ -82,15 +78,13 @@ SCRIPTS = {
             "each feature beside a baseline", 8 * MINUTE, 90, "--size small --rounds 1"
         ),
         "sims.calling": Script("failed calls, beside HAProxy", 10 * MINUTE, 60, "--rounds 1 --seconds 3"),
-        "sims.bulk": Script(
-            "thousands of joins and members",
-            5 * MINUTE,
-            40,
-            "--joins 1000 --groups 800 --streams 300 --joined 500 --per-process 10 --members 1000 --rate 100 "
-            "--nodes 32 --seconds 2",
+        "sims.hosted": Script(
+            "thousands of hosted members",
+            3 * MINUTE,
+            30,
+            "--per-process 10 --members 1000 --rate 100 --seconds 2",
         ),
         "sims.capacity": Script("memory of full tables", 20),
-        "sims.cost": Script("CPU time per datagram", 2 * MINUTE, 15, "--nodes 16 --runs 3"),
     },
 }
 BY_NAME = {name: script for section in SCRIPTS.values() for name, script in section.items()}

@@ -2,8 +2,6 @@
 
 import json
 import re
-import subprocess
-import sys
 from math import ceil, inf
 from pathlib import Path
 
@@ -22,9 +20,7 @@ from gossipgroups.cli.simulate.views import Views
 from gossipgroups.testing.latency import Uniform
 from sims import replay as replay_command
 from sims.__main__ import main
-from sims.processes.namespaces import unavailable_reason
 from sims.run.command import run
-from sims.run.real import unsupported
 from sims.run.simulate import schedule_of, simulate
 from sims.schedules import BadDocument, dump, load
 from sims.schedules.schedule import begin
@@ -554,25 +550,6 @@ def test_replay_reads_a_byte_order_mark_and_prints_its_timing(tmp_path: Path, en
 def test_schedule_error_suggests_the_closest_field() -> None:
     with pytest.raises(BadDocument, match="did you mean 'nodes'"):
         load('{"seed": 1, "nodse": 2, "up": 2}')
-
-
-@pytest.mark.parametrize("flags", ["--cut 1:1s --cut 2:1s", "--set fanout=2", "--latency 9ms", "--nodes 65"])
-def test_real_run_refuses_what_it_cannot_reproduce(flags: str) -> None:
-    assert unsupported(scenario_of(flags))
-
-
-@pytest.mark.harness
-def test_real_run_reports_the_same_phases() -> None:
-    if reason := unavailable_reason():
-        pytest.skip(reason)
-    flags = "--nodes 3 --preset local --kill node3:2s@1s --duration 8s"
-    command = [sys.executable, "-m", "sims.run.real", *flags.split()]
-    output = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True).stdout
-    simulated, real = re.findall(r"^  others +(.*)", output, re.MULTILINE)
-    for row in (simulated, real):
-        nodes, *delays = row.split()[:5]
-        assert nodes == "2"
-        assert all(float(delay) > 0 for delay in delays)
 
 
 def test_busy_process_outlasts_a_paused_machine():

@@ -11,7 +11,6 @@ from gossipgroups.cli.simulate.document import build
 from gossipgroups.cli.simulate.network import ScenarioNetwork
 from gossipgroups.cli.simulate.views import Views
 from sims.run.command import run
-from sims.run.real import unsupported
 
 
 def scenario_of(*arguments):
@@ -25,7 +24,6 @@ def test_flag_and_file_describe_the_same_fault(tmp_path):
     scenario = scenario_of(str(file))
     assert scenario == scenario_of("--zones", "a=b,c", "--lossy", "a=b=0.3:1m@5s")
     assert scenario.phases[-1].title == "lose 30% of the packets of a=b for 60 s"
-    assert "lossy" in unsupported(scenario)
 
 
 @pytest.mark.parametrize(

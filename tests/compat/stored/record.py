@@ -23,7 +23,7 @@ from sims.schedules import draw, dump
 from tests.compat.stored.contents import READERS
 
 ROOT = Path(gossipgroups.__file__).parents[1]
-EXPERIMENTS = "ablation convergence detection floods overload restarts rollout updates"
+EXPERIMENTS = "ablation convergence detection floods rollout updates"
 """Those whose smallest case takes about a second, and is enough for their tables."""
 
 

@@ -3,9 +3,12 @@
 from dataclasses import replace
 
 from gossipgroups.config import PRESETS
+from sims.engine import Simulation
 from sims.experiments import detection
 from sims.experiments.detection import EXPERIMENT, LATENCIES, Case, run
 from sims.experiments.experiment import Scale
+from sims.measures.accused import Accused
+from sims.measures.cluster import make_whole, start_nodes
 from sims.measures.rows import number, numbers
 from tests.sims.experiments.plots import checked_plot
 
@@ -66,3 +69,19 @@ def test_chosen_size_replaces_the_others() -> None:
     assert {(case.preset, case.nodes, case.stalled) for case in cases} == {("lan", 1000, 0)}
     assert {case.loss for case in cases} == {0.0, 0.05}
     assert {case.crash for case in cases} == detection.CRASH_KINDS.keys()
+
+
+def test_accusations_count_once_and_only_for_running_nodes() -> None:
+    accused = Accused()
+    simulation = Simulation(1, watchers=[accused])
+    processes = start_nodes(simulation, 6)
+    make_whole(simulation)
+    simulation.pause(processes[1])
+    simulation.advance(20.0)
+    assert list(accused.suspected.values()) == list(accused.dead.values()) == [processes[1]]
+    accused.restart()
+    simulation.resume(processes[1])
+    simulation.crash(processes[2], silent=True)
+    simulation.advance(20.0)
+    assert len(processes[0].node.state.live) == 5, "the crash was not detected"
+    assert processes[2] not in (*accused.suspected.values(), *accused.dead.values())

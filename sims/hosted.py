@@ -1,4 +1,4 @@
-"""The part of `sims.bulk` that measures hosted members on real processes, over loopback.
+"""Measures the start-up, the idle cost and the sustained rate of hosted members, on real processes.
 
 Every cluster has new processes. Its start-up lasts from the first coordinator until all of them see every
 member, so it excludes the start of the interpreters.
@@ -13,19 +13,22 @@ from secrets import token_hex
 from statistics import mean
 from typing import NamedTuple
 
+import click
 import trio
 
 from gossipgroups.formatting.tables import Table
 from sims.measures.quantile import quantile
 from sims.processes.cluster import WORKER_TIMEOUT, Cluster, open_cluster
-from sims.processes.progress import Progress
+from sims.processes.progress import Lines, Progress
+from sims.scripts.catalogue import announce
+from sims.scripts.command import LongCommand
 
 PROCESSES = 4
 CLUSTERS = 5
 """The number of clusters that a run starts. Each is a step of its progress, as is each rate."""
 BASELINE_DIVISOR = 4
 """Ratio of members between the two clusters whose start-up costs are compared."""
-RATES = (30, 100, 300, 1000, 2000)
+RATES = (100, 300, 1000)
 """Joins and leaves per second in the whole cluster."""
 MAX_DELAY = 1.0
 """A rate is sustained if all changes converge, 99 % of them within this many seconds of being due."""
@@ -82,7 +85,7 @@ async def _read_counters(cluster: Cluster) -> dict[str, float]:
 @asynccontextmanager
 async def start(members: int, *, is_hosted: bool = True) -> AsyncIterator[Started]:
     """Start a cluster with this many members per process."""
-    async with open_cluster("lan", f"bulk-{token_hex(8)}") as cluster:
+    async with open_cluster("lan", f"hosted-{token_hex(8)}") as cluster:
         workers = await cluster.spawn(PROCESSES)
         before = await _read_counters(cluster)
         names = [f"node-{number}" for number in range(PROCESSES * (1 if is_hosted else members))]
@@ -153,3 +156,46 @@ async def measure_large_group(
             tuple(rate_rows),
         ),
     ]
+
+
+@click.command(cls=LongCommand, script="sims.hosted", help=__doc__)
+@click.option(
+    "--per-process",
+    type=click.IntRange(1, 100),
+    default=50,
+    show_default=True,
+    help="Number of hosted members per process to compare with a coordinator each.",
+)
+@click.option(
+    "--members",
+    type=click.IntRange(PROCESSES * BASELINE_DIVISOR, 20_000),
+    default=10_000,
+    show_default=True,
+    help="Number of hosted members in the large group.",
+)
+@click.option(
+    "--rate",
+    "rates",
+    type=click.IntRange(1, 10_000),
+    multiple=True,
+    default=RATES,
+    show_default=True,
+    help="Joins and leaves per second to try in the large group. Can be repeated.",
+)
+@click.option(
+    "--seconds",
+    type=click.FloatRange(0.1, 600),
+    default=20,
+    show_default=True,
+    help="Time for which to observe each idle cluster. Each rate lasts half as long.",
+)
+def main(per_process: int, members: int, rates: Sequence[int], seconds: float) -> None:
+    announce("sims.hosted", f"{members:,} hosted members")
+    progress = Lines(CLUSTERS + len(rates), "steps")
+    click.echo(trio.run(compare_with_coordinators, per_process, seconds, progress).text())
+    for table in trio.run(measure_large_group, members, rates, seconds, progress):
+        click.echo(table.text())
+
+
+if __name__ == "__main__":
+    main(prog_name="python -m sims.hosted")

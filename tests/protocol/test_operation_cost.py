@@ -1,62 +1,23 @@
-"""Tests for the bulk benchmark, and for constant per-operation cost at scale."""
+"""The cost of an operation does not grow with the number of operations or groups."""
 
 import cProfile
 import pstats
 from collections.abc import Callable, Sequence
 
 import pytest
-from click.testing import CliRunner
 
 from gossipgroups.events import Event
 from gossipgroups.protocol.convergence.operations import Done, Outcome
 from gossipgroups.protocol.groups.rules import Create, Join
 from gossipgroups.protocol.snapshot import Snapshot
-from sims import bulk, bulk_nodes
 from sims.engine import Process, Simulation, Watcher
 from sims.measures.cluster import NOTHING, make_whole, start_nodes
-from sims.processes.progress import Progress
+
+pytestmark = pytest.mark.long
 
 FEW, MANY = 250, 1000
 GROWTH = 1.15
 """Allowed ratio of calls per operation between `MANY` and `FEW`. A linear scan gives 1.5 or more."""
-
-
-@pytest.mark.harness
-def test_command_prints_all_metrics() -> None:
-    options = ["--joins", "20", "--groups", "10", "--streams", "3", "--each", "2", "--joined", "30"]
-    result = CliRunner().invoke(bulk.main, [*options, "--only", "operations"])
-    assert result.exit_code == 0, result.output
-    for what in (
-        "20 concurrent joins, each to a new group",
-        "to 4 groups",
-        "open event streams",
-        "groups exist",
-        "one update and one read in 30 groups",
-        "cost relative to 3 groups",
-        "320 updates per second",
-        "not converged, of 960 0 ",
-    ):
-        assert what in " ".join(result.output.split())
-
-
-@pytest.mark.long
-@pytest.mark.harness
-def test_command_measures_hosted_members_on_real_processes() -> None:
-    options = "--only hosted --per-process 2 --members 32 --rate 100 --seconds 0.2"
-    result = CliRunner().invoke(bulk.main, options)
-    assert result.exit_code == 0, result.output
-    for what in ("a coordinator each", "idle traffic", "8 members", "among 32 members", "- 100 "):
-        assert what in " ".join(result.output.split())
-
-
-@pytest.mark.long
-@pytest.mark.harness
-async def test_real_nodes_in_one_process_are_measured() -> None:
-    table = await bulk_nodes.measure([3, 5], 0.2, Progress())
-    costs = [bulk_nodes.Cost(*row) for row in table.rows]
-    assert [cost.nodes for cost in costs] == [3, 5]
-    for cost in costs:
-        assert min(cost.start_seconds, cost.change_seconds, cost.idle_milliseconds) > 0
 
 
 class Cluster(Watcher):

@@ -1,1 +1,0 @@
-"""CPU cost per datagram for a node in an idle cluster, with and without socket I/O."""
