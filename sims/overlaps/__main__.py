@@ -6,18 +6,12 @@ still idle at the end.
 """
 
 import logging
-import os
-import subprocess
-import sys
-from pathlib import Path
-from tempfile import TemporaryDirectory
 
 import click
 import trio
 
 from sims.overlaps.faults import FAULTS, RECOVERY, Fault
 from sims.overlaps.fleet import Figures, Fleet, named, play
-from sims.scorecard.archive import ROOT, CommitUnavailable, extract
 from sims.scripts.catalogue import announce
 from sims.scripts.command import LongCommand
 
@@ -42,20 +36,6 @@ def cell(fault: Fault, workers: int, runs: int) -> str:
     return f"{max(one.twice for one in found):.1f} / {idle}"
 
 
-def _run_with_commit(commit: str, sizes: tuple[int, ...], runs: int) -> int:
-    """Run this script with the library of a commit, and return its exit status."""
-    with TemporaryDirectory() as folder:
-        try:
-            extract(commit, Path(folder), "gossipgroups")
-        except CommitUnavailable as error:
-            raise click.ClickException(str(error)) from None
-        options = [f"--runs={runs}", *(f"--workers={size}" for size in sizes)]
-        # Without -P, the library in the current directory would come first.
-        command = [sys.executable, "-P", "-m", "sims.overlaps", *options]
-        environment = os.environ | {"PYTHONPATH": os.pathsep.join([folder, str(ROOT)])}
-        return subprocess.run(command, env=environment, check=False).returncode
-
-
 @click.command(cls=LongCommand, script="sims.overlaps", help=__doc__)
 @click.option(
     "--workers",
@@ -67,10 +47,7 @@ def _run_with_commit(commit: str, sizes: tuple[int, ...], runs: int) -> int:
     help="A size of the cluster. Repeat it for several.",
 )
 @click.option("--runs", type=click.IntRange(1), default=2, show_default=True, help="Runs for each cell.")
-@click.option("--commit", help="Measure the library of this commit instead.")
-def main(sizes: tuple[int, ...], runs: int, commit: str | None) -> None:
-    if commit is not None:
-        sys.exit(_run_with_commit(commit, sizes, runs))
+def main(sizes: tuple[int, ...], runs: int) -> None:
     announce("sims.overlaps", f"{len(FAULTS)} faults at {len(sizes)} size(s), {runs} time(s) each")
     logging.getLogger("gossipgroups").setLevel(logging.CRITICAL)
     click.echo(f"| fault | {' | '.join(f'{size} workers' for size in sizes)} |")

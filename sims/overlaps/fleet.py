@@ -1,7 +1,4 @@
-"""Workers with default settings on simulated hosts, and a record of their runs.
-
-It uses only the public API, so that it also runs with the library of an earlier release.
-"""
+"""Workers with default settings on simulated hosts, and a record of their runs."""
 
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence

@@ -18,7 +18,7 @@ from gossipgroups.formatting.text import counted
 from gossipgroups.testing.sweep import Where, options
 from sims.scorecard.archive import CommitUnavailable
 from sims.scorecard.calibration import count_false_alarms, find_misses
-from sims.scorecard.clusters import CLUSTERS, belongs_in
+from sims.scorecard.clusters import CLUSTERS
 from sims.scorecard.commit import play_commit
 from sims.scorecard.play import list_cases, play_cases
 from sims.scorecard.reasons import Reason, Subject, load_reasons
@@ -161,7 +161,6 @@ def _report(scores: Scores, baselines: Mapping[str, Scores], reasons: Mapping[Su
         f"skipping {cluster} against {name}, which has no {kind}"
         for name, baseline in baselines.items()
         for cluster, kind in sorted(find_newer_clusters(scores, baseline).items())
-        if belongs_in(cluster, name)
     ]
     click.echo("\n".join([*skipped, *steps, *map(describe, differences), summary, *missing]))
     return not (failed or missing)

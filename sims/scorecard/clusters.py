@@ -46,9 +46,6 @@ class Cluster:
     """Seconds for which each situation is observed."""
     seeds: int = 2
     """Random seeds per round."""
-    too_old: tuple[str, ...] = ()
-    """The releases that lack its API. If the anchor does, a baseline named after the cluster replaces it."""
-
     reruns: Sequence[Sequence[Situation]] = ()
     """Further simulations per seed. Each has a start, and repeats situations whose times vary much."""
     scores_ends: bool = True
@@ -150,18 +147,10 @@ CLUSTERS = {
         [host_many, add_one, stop_one, host_steadily, kill_beside_flood],
         seeds=1,
         reruns=3 * [[host_many, *_ADD_AND_STOP]],
-        too_old=("0.4.0", "0.5.0", "0.6.0"),
     ),
     **SEQUENCES,
     **AGED,
 }
-
-
-def belongs_in(cluster: str, baseline: str) -> bool:
-    """Return whether a baseline must have a cluster's rows."""
-    if baseline in CLUSTERS:
-        return baseline == cluster
-    return cluster not in CLUSTERS or baseline not in CLUSTERS[cluster].too_old
 
 
 def rows_of(cluster: str) -> list[str]:

@@ -11,7 +11,6 @@ from tempfile import TemporaryDirectory
 import gossipgroups
 from gossipgroups.testing.sweep import Where
 from sims.scorecard.archive import ROOT, extract
-from sims.scorecard.clusters import CLUSTERS
 from sims.scorecard.play import Case, play_cases
 from sims.scorecard.scores import Scores
 
@@ -30,7 +29,7 @@ def play_commit(commit: str, cases: Sequence[Case], jobs: int = 1, *, verbose: b
         )
     if child.returncode:
         raise ChildProcessError(
-            f"cannot play commit {commit}: see the error above; it must be 0.4.0 or later"
+            f"cannot play commit {commit}: see the error above; it must be 0.7.0 or later"
         )
     scores: Scores = json.loads(child.stdout)
     return scores
@@ -40,8 +39,4 @@ def _run_child() -> None:
     folder, cases, jobs, verbose = json.load(sys.stdin)
     if not Path(gossipgroups.__file__).is_relative_to(folder):
         sys.exit(f"cannot import the library from {folder}: {gossipgroups.__file__} hides it; uninstall that")
-    if not hasattr(gossipgroups.Coordinator, "membership"):  # until 0.6.0
-        for name in sorted({name for name, _ in cases if CLUSTERS[name].too_old}):
-            print(f"skipping {name}: this commit cannot host members", file=sys.stderr)
-            cases = [case for case in cases if case[0] != name]
     json.dump(play_cases([Case(*case) for case in cases], Where(jobs), verbose=verbose), sys.stdout)

@@ -1,4 +1,4 @@
-"""Plays clusters in virtual time. This module and its imports must also work with release 0.4.0."""
+"""Plays clusters in virtual time. This module and its imports must also work with release 0.7.0."""
 
 import gc
 import logging

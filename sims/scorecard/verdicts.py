@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from statistics import fmean
 
-from sims.scorecard.clusters import LATER_KINDS, belongs_in
+from sims.scorecard.clusters import LATER_KINDS
 from sims.scorecard.figures import FIGURES, QUANTILES, is_small_step, loss, significant_loss, summarise
 from sims.scorecard.reasons import Reason, Subject
 from sims.scorecard.scores import Scores, cluster_of
@@ -52,7 +52,7 @@ def find_missing_rows(scores: Scores, baselines: Mapping[str, Scores]) -> Iterat
     for release, baseline in baselines.items():
         clusters = set(map(cluster_of, scores)) - find_newer_clusters(scores, baseline).keys()
         for row in sorted(scores.keys() ^ baseline.keys()):
-            if cluster_of(row) in clusters and belongs_in(cluster_of(row), release):
+            if cluster_of(row) in clusters:
                 side = "the baseline" if row in scores else "this run"
                 yield f"cannot compare {row!r} with {release}: {side} lacks it; record that cluster again"
 

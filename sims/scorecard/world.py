@@ -1,4 +1,4 @@
-"""Simulated hosts that run one small application each, through the public API of release 0.4.0."""
+"""Simulated hosts that run one small application each, through the public API of release 0.7.0."""
 
 import logging
 from collections import Counter, defaultdict
@@ -171,7 +171,7 @@ class World:
         await self._time_call(MemberJoinedGroup, group, name, call)
 
     async def host_member(self, name: str) -> None:
-        """Add a hosted member to a node. Releases up to 0.6.0 cannot do this."""
+        """Add a hosted member to a node."""
         member = f"{name}/{len(self._hosted[name])}"
         self._hosted[name].append(member)
         self.members[HOSTED_GROUP].add(member)

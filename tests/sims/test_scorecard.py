@@ -1,6 +1,5 @@
 """The scorecard: its calibration on the stored baselines, its reasons, and that its meter sees faults."""
 
-from copy import deepcopy
 from dataclasses import replace
 from functools import partial
 from itertools import combinations
@@ -18,7 +17,7 @@ from gossipgroups.testing import Line, Uniform
 from sims.scorecard import sequences, situations
 from sims.scorecard.__main__ import main
 from sims.scorecard.calibration import ROUNDS, count_false_alarms, find_misses, select_rounds
-from sims.scorecard.clusters import AGED, CLUSTERS, SEQUENCES, Cluster, belongs_in, rows_of
+from sims.scorecard.clusters import CLUSTERS, SEQUENCES, Cluster, rows_of
 from sims.scorecard.commit import play_commit
 from sims.scorecard.figures import FIGURES, TOLERANCES, is_small_step, significant_loss
 from sims.scorecard.meter import Meter
@@ -34,7 +33,7 @@ from sims.scorecard.scores import (
     save_scores,
 )
 from sims.scorecard.shift import deviations, standard_score
-from sims.scorecard.verdicts import find_differences, find_missing_rows
+from sims.scorecard.verdicts import find_differences
 from sims.scorecard.world import GROUP, TOPIC, Setup
 from tests.sims.retired_baselines import retired
 from tests.support.releases import LAST_RELEASE, Release
@@ -58,10 +57,6 @@ def failing_rows(scores, baseline, reasons=()):
     return {difference.subject.row for difference in differences if difference.fails}
 
 
-def clusters_in(baseline):
-    return [name for name in CLUSTERS if belongs_in(name, baseline)]
-
-
 def invoke(*arguments):
     return CliRunner().invoke(main, list(map(str, arguments)), catch_exceptions=False)
 
@@ -73,10 +68,9 @@ def count_plays(name, row):
 
 
 def test_anchor_and_last_release_have_every_row():
-    assert [name for name in STORED if name not in CLUSTERS] == [ANCHOR, "0.12.0"]
-    assert STORED.keys() & CLUSTERS.keys() == {name for name in CLUSTERS if ANCHOR in CLUSTERS[name].too_old}
-    for release, baseline in STORED.items():
-        assert baseline.keys() == {row for name in clusters_in(release) for row in rows_of(name)}
+    assert list(STORED) == [ANCHOR, "0.12.0"]
+    for baseline in STORED.values():
+        assert baseline.keys() == {row for name in CLUSTERS for row in rows_of(name)}
 
 
 def test_newest_release_has_six_rounds_of_every_figure():
@@ -148,7 +142,8 @@ def replay(release, first_round, baseline):
             row: select_rounds(retired(release)[row], rounds) for name in clusters for row in rows_of(name)
         }
 
-    clusters = [name for name in clusters_in(release) if name not in AGED]  # no retired baseline has those
+    recorded = set(map(cluster_of, retired(release)))
+    clusters = [name for name in CLUSTERS if name in recorded]
     return play_and_confirm(play_stored, clusters, 1, {"old": baseline}, {})
 
 
@@ -323,18 +318,6 @@ def test_run_from_before_the_aged_cluster_skips_only_that(tmp_path):
     assert invoke("faults3", "faults8", *arguments).exit_code == 1
 
 
-def test_cluster_that_releases_cannot_play_is_compared_with_its_first_recording(tmp_path):
-    baselines = {name: retired(name) for name in ("0.6.0", "hosted5")}
-    assert not list(find_missing_rows(baselines["0.6.0"] | baselines["hosted5"], baselines))
-    row, scores = "hosted5 kill_beside_flood", deepcopy(baselines["hosted5"])
-    scores[row]["idle"] = [seconds + 0.2 for seconds in scores[row]["idle"]]
-    save_scores(scores, tmp_path / "run.json")
-    first = tmp_path / "hosted5.json"
-    save_scores(baselines["hosted5"], first)
-    result = invoke("--load", tmp_path / "run.json", "--against", first)
-    assert f"WORSE than {first}: {row}, idle" in result.output
-
-
 def test_later_file_replaces_whole_clusters(tmp_path):
     figures, old, new = retired("0.5.0")["job6 add_one"], tmp_path / "old", tmp_path / "new"
     save_scores({"lan3 kept": figures, "job6 removed": figures}, old)
@@ -441,12 +424,12 @@ def test_ack_timeout_has_settled_before_the_uploads(monkeypatch):
 @pytest.mark.harness
 @pytest.mark.parametrize(
     ("release", "commit", "cluster"),
-    [("0.4.0", "fbb1805", "routed6"), (ANCHOR, "997d9da", "faults3"), (NEWEST, LAST_RELEASE, "job6")],
+    [(ANCHOR, "997d9da", "faults3"), (NEWEST, LAST_RELEASE, "job6")],
 )
 def test_release_reproduces_its_baseline(release, commit, cluster):
     """Fails if the scorecard uses a newer API, or if its application has changed since the recording."""
     Release.from_git(commit)  # skips without git history
-    baseline = STORED.get(release) or retired(release)
+    baseline = STORED[release]
     scores = play_commit(commit, list_cases([cluster], 1, range(1))[:1])
     for row in rows_of(cluster):
         for figure, values in baseline[row].items():
