@@ -1,4 +1,4 @@
-"""Prerequisites of the tests that run real servers, which `tox -e servers` must not skip."""
+"""Checks that the packages and modules which a test names exist. `tox -e servers` must skip no test."""
 
 import os
 from importlib.util import find_spec
@@ -15,3 +15,10 @@ def needs(*packages):
     for package in packages:
         if find_spec(package) is None:
             report_missing(f"the package {package}")
+
+
+def existing_modules(*names):
+    """Return the names of modules that a test expects not to be loaded. A stale name could never be."""
+    missing = [name for name in names if find_spec(name) is None]
+    assert not missing, f"{missing} do not exist, so a test of their absence cannot fail; correct the names"
+    return set(names)

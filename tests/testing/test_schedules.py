@@ -168,13 +168,13 @@ def test_program_or_callback_exception_fails_the_test(backend: Backend, monkeypa
     async def failing_program(host: str) -> None:
         raise KeyError("in the program")
 
+    logger = logging.getLogger("gossipgroups")
+    before = (list(logger.handlers), logging.Logger.handle)
     with pytest.raises(KeyError, match="in a callback"):
         Schedule(HOSTS).play(in_trio if backend == "trio" else in_asyncio, backend=backend)
     with pytest.raises(KeyError, match="in the program"):
         Schedule(HOSTS).play(failing_program, backend=backend)
-    assert not any(
-        "InternalErrors" in type(handler).__name__ for handler in logging.getLogger("gossipgroups").handlers
-    )
+    assert (logger.handlers, logging.Logger.handle) == before, "a failed play has left logging changed"
 
 
 @pytest.mark.long

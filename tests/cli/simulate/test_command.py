@@ -15,6 +15,7 @@ from gossipgroups.cli.simulate.command import simulate
 from sims.run.command import run
 from sims.schedules import load
 from tests.conftest import without_shift
+from tests.support.packages import existing_modules
 
 AGENTS = "tests.cli.simulate.agents"
 
@@ -44,11 +45,13 @@ def job_phases(flags: str):
 def test_other_commands_do_not_import_the_simulator() -> None:
     program = (
         "import atexit, sys; from gossipgroups.cli import main; "
-        "atexit.register(lambda: print([n for n in sys.modules if '.simulator' in n or n == 'trio'])); main()"
+        "atexit.register(lambda: print(*sys.modules)); main()"
     )
     output = subprocess.run([sys.executable, "-c", program, "-h"], capture_output=True, text=True, check=True)
     assert "\n  simulate " in output.stdout
-    assert output.stdout.endswith("\n[]\n")
+    loaded = set(output.stdout.splitlines()[-1].split())
+    assert "gossipgroups.cli" in loaded
+    assert loaded & existing_modules("gossipgroups.cli.simulate", "trio") == set()
 
 
 @pytest.mark.long
