@@ -34,11 +34,17 @@ def starve(simulation, processes, seconds, supply=1 / 10):
     for process in processes:
         simulation.slow(process, supply * IDLE_SHARE)
     simulation.advance(seconds)
+
+
+def release(simulation, processes):
     for process in processes:
         simulation.slow(process, 1.0)
+        process.busy_until = simulation.now  # the turn in progress speeds up too
+        simulation._wake(process, simulation.now)
 
 
 def assert_recovers(simulation, processes):
+    release(simulation, processes)
     config = simulation.config
     assert simulation.advance_until(lambda: is_whole(processes), within=recovery_bound(config))
     # A postponed probe, and then one ack for each point of the score.
@@ -66,10 +72,11 @@ def test_starved_nodes_are_declared_dead_only_without_grace(has_grace):
 
 def test_fully_starved_cluster_backs_off_without_deaths():
     simulation, processes, accused = running_cluster(Config())
+    starve(simulation, processes, 5)
     sent = simulation.sent
-    starve(simulation, processes, 20)
+    simulation.advance(15)
     assert max(scores(processes)) > 1
-    assert simulation.sent - sent < 20 * IDLE_DATAGRAMS / 2
+    assert simulation.sent - sent < 15 * IDLE_DATAGRAMS / 2
     assert_recovers(simulation, processes)
     assert not accused.dead
 
