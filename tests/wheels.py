@@ -1,8 +1,4 @@
-"""Builds, installs and tests the wheels and the sdist: `tox -e wheels`.
-
-Only building a compiled wheel may need a compiler, so every installation runs without one on PATH. pip must
-also find a suitable wheel for every platform.
-"""
+"""Builds the wheel and the sdist, and runs them outside the checkout: `tox -e wheels`."""
 
 import os
 import re
@@ -14,26 +10,11 @@ from pathlib import Path
 from urllib.parse import quote
 
 ROOT = Path(__file__).parent.parent
-OTHER_PLATFORM = ("--only-binary", ":all:", "--platform", "win_arm64")
-"""pip arguments that select a platform with no compiled wheel."""
 
 
 def run(*command: str | Path, cwd: Path = ROOT, **environment: str) -> None:
     """Run a command, which must succeed."""
     subprocess.run(command, check=True, cwd=cwd, env=os.environ | environment)
-
-
-def build_compiled(source: Path, wheels: Path, scratch: Path) -> Path:
-    """Build a compiled wheel and give it a portable Linux platform tag."""
-    run(sys.executable, "-m", "venv", scratch / "env")
-    # Without a cache: pip would keep the compiled wheel, and could install it in place of the source.
-    pip = (scratch / "env/bin/python", "-m", "pip", "wheel", "--quiet", "--no-cache-dir", "--no-deps")
-    run(*pip, "--wheel-dir", scratch, source, HATCH_BUILD_HOOK_ENABLE_MYPYC="1")
-    [built] = scratch.glob("*.whl")
-    run("auditwheel", "repair", "--wheel-dir", scratch / "repaired", built)
-    # A wheel that depends on local libraries keeps the plain `linux` tag, which PyPI rejects.
-    [repaired] = scratch.glob("repaired/*-m*linux*.whl")
-    return Path(shutil.copy(repaired, wheels))
 
 
 def install(package: Path, environment: Path) -> Path:
@@ -65,14 +46,6 @@ def follow_readme(url: str, folder: Path) -> None:
     assert (folder / "run.html").is_file()
 
 
-def selected_file(wheels: Path, target: Path, *platform: str) -> str:
-    """Return the name of the file that pip selects for this platform, or for the given one."""
-    pip = (sys.executable, "-m", "pip", "download", "--quiet", "--no-index", "--no-deps", "--pre")
-    run(*pip, "--find-links", wheels, "--dest", target, *platform, "gossipgroups")
-    [file] = target.iterdir()
-    return file.name
-
-
 def main() -> None:
     """Build and test all distributions, stopping at the first failure."""
     with tempfile.TemporaryDirectory() as name:
@@ -80,7 +53,6 @@ def main() -> None:
         wheels = scratch / "wheels"
         run(sys.executable, "-m", "build", "--outdir", wheels, ROOT)
         [source], [pure] = wheels.glob("*.tar.gz"), wheels.glob("*-py3-none-any.whl")
-        compiled = build_compiled(source, wheels, scratch / "build")
         run(sys.executable, "-m", "twine", "check", "--strict", *wheels.iterdir())
 
         # Copy the tests away from the source, so that they import the installed package.
@@ -88,10 +60,7 @@ def main() -> None:
         for folder in ("tests", "sims"):
             shutil.copytree(ROOT / folder, test_root / folder, ignore=shutil.ignore_patterns("__pycache__"))
         shutil.copy(ROOT / "pyproject.toml", test_root)
-        assert selected_file(wheels, scratch / "here") == compiled.name
-        assert selected_file(wheels, scratch / "elsewhere", *OTHER_PLATFORM) == pure.name
-        for kind, wheel in (("compiled", compiled), ("pure", pure)):
-            run(install(wheel, scratch / kind) / "python", "-m", "tests.installed", kind, cwd=test_root)
+        run(install(pure, scratch / "pure") / "python", "-m", "tests.installed", cwd=test_root)
         follow_readme(pure.as_uri(), scratch / "readme")
         follow_readme(f"git+file://localhost{quote(str(ROOT))}", scratch / "git")
         run(install(source, scratch / "source") / "gossipgroups", "demo", cwd=test_root)
