@@ -18,7 +18,7 @@ import pytest
 from gossipgroups.process.green_threads import native, native_socket
 from tests.support.waiting import LIMIT
 
-pytestmark = pytest.mark.skipif(os.getenv("IMITATED_SYSTEM") != "macos", reason="runs in `tox -e macos`")
+pytestmark = pytest.mark.skipif(os.getenv("IMITATED_SYSTEM") != "macos", reason="needs the imitation")
 
 
 def test_platform_is_darwin():
