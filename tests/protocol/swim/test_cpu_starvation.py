@@ -1,6 +1,6 @@
 """A cluster whose nodes lack CPU time evicts nobody, and recovers within the bound that its timers imply."""
 
-from math import log
+from math import inf, log
 
 import pytest
 
@@ -30,21 +30,34 @@ def scores(processes):
     return [process.node._prober.awareness.score for process in processes]
 
 
-def starve(simulation, processes, seconds, supply=1 / 10):
-    for process in processes:
-        simulation.slow(process, supply * IDLE_SHARE)
-    simulation.advance(seconds)
+class ThrottledSimulation(Simulation):
+    """As under a CPU quota, a starved process runs a turn at full speed, and then waits to pay for it."""
 
+    def __init__(self, config, watchers=()):
+        super().__init__(3, config, cost=COST, watchers=watchers)
+        self._shares = {}
 
-def release(simulation, processes):
-    for process in processes:
-        simulation.slow(process, 1.0)
-        process.busy_until = simulation.now  # the turn in progress speeds up too
-        simulation._wake(process, simulation.now)
+    def starve(self, processes, seconds, supply=1 / 10):
+        self._shares = dict.fromkeys(processes, supply * IDLE_SHARE)
+        self.advance(seconds)
+
+    def release(self):
+        for process in self._shares:
+            process.busy_until = self.now
+            self._wake(process, self.now)
+        self._shares = {}
+
+    def _turn(self, process):
+        is_due = process.turn_at == self.now
+        super()._turn(process)
+        if is_due and process in self._shares:
+            process.busy_until = self.now + (process.busy_until - self.now) / self._shares[process]
+            due, process.turn_at = process.turn_at, inf
+            self._wake(process, due)
 
 
 def assert_recovers(simulation, processes):
-    release(simulation, processes)
+    simulation.release()
     config = simulation.config
     assert simulation.advance_until(lambda: is_whole(processes), within=recovery_bound(config))
     # A postponed probe, and then one ack for each point of the score.
@@ -54,7 +67,7 @@ def assert_recovers(simulation, processes):
 
 def running_cluster(config):
     accused = Accused()
-    simulation = Simulation(3, config, cost=COST, watchers=[accused])
+    simulation = ThrottledSimulation(config, [accused])
     processes = start_nodes(simulation, NODES)
     make_whole(simulation)
     simulation.advance(20)
@@ -64,7 +77,7 @@ def running_cluster(config):
 @pytest.mark.parametrize("has_grace", [False, True])
 def test_starved_nodes_are_declared_dead_only_without_grace(has_grace):
     simulation, processes, accused = running_cluster(Config() if has_grace else Config(busy_timeout=0))
-    starve(simulation, processes[-NODES // 4 :], 20)
+    simulation.starve(processes[-NODES // 4 :], 20)
     assert_recovers(simulation, processes)
     assert accused.suspected
     assert bool(accused.dead) != has_grace
@@ -72,7 +85,7 @@ def test_starved_nodes_are_declared_dead_only_without_grace(has_grace):
 
 def test_fully_starved_cluster_backs_off_without_deaths():
     simulation, processes, accused = running_cluster(Config())
-    starve(simulation, processes, 5)
+    simulation.starve(processes, 5)
     sent = simulation.sent
     simulation.advance(15)
     assert max(scores(processes)) > 1
@@ -82,8 +95,8 @@ def test_fully_starved_cluster_backs_off_without_deaths():
 
 
 def test_cluster_that_starts_under_starvation_converges():
-    simulation = Simulation(3, Config(), cost=COST)
+    simulation = ThrottledSimulation(Config())
     processes = start_nodes(simulation, NODES)
-    starve(simulation, processes, 10, supply=1 / 30)
+    simulation.starve(processes, 10, supply=1 / 30)
     assert not is_whole(processes)
     assert_recovers(simulation, processes)
