@@ -45,12 +45,10 @@ def load_baselines() -> dict[str, Scores]:
 
 
 def newest_release(baselines: Iterable[str]) -> str:
-    """Return the highest version among the names. The others are the first recordings of clusters."""
-    versions = [name for name in baselines if name[0].isdigit()]
-    return max(versions, key=_release_order)
+    """Return the highest version among the names."""
+    return max(baselines, key=_release_order)
 
 
-def _release_order(name: str) -> tuple[bool, list[int], str]:
-    """Sort 0.10.0 after 0.9.0, and other names after all versions."""
-    numbers = [int(part) for part in name.split(".") if part.isdecimal()]
-    return not numbers, numbers, name
+def _release_order(name: str) -> list[int]:
+    """Sort 0.10.0 after 0.9.0. A name that is no version comes first."""
+    return [int(part) for part in name.split(".") if part.isdecimal()]

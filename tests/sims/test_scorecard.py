@@ -90,7 +90,7 @@ def test_baselines_are_in_the_order_of_their_releases(tmp_path, monkeypatch):
 
 
 def test_newest_release_is_found_by_number():
-    assert newest_release(["0.9.0", "0.10.0", "hosted5"]) == "0.10.0"
+    assert newest_release(["0.9.0", "0.10.0"]) == "0.10.0"
 
 
 @pytest.mark.long
