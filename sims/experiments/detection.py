@@ -48,7 +48,7 @@ CRASHES = 10
 REPEATS, REPEATS_LARGE = 3, 2
 AT_LARGE = ((0.0, 0), (0.05, 0), (0.25, 0), (0.0, 16))
 """The reduced set of (loss, stalled) pairs for 128 nodes, because run time is quadratic in cluster size."""
-AT_CHOSEN_SIZE = ((0.0, 0), (0.05, 0))
+AT_CHOSEN_SIZE = ((0.0, 0), (0.05, 0), (0.25, 0))
 """The (loss, stalled) pairs for `--nodes`."""
 CRASH_KINDS = {
     "connected": "process, with TCP",

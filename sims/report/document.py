@@ -1,6 +1,7 @@
 """Puts tables into a Markdown document, between `<!-- tables: NAME -->` and `<!-- end -->`.
 
 Text outside the markers is never changed. A section is left unchanged if its experiment has no results.
+`<!-- tables: NAME, only 2 -->` takes only the second of the experiment's tables.
 
 A document such as `results.md` may instead leave an experiment's markers to a page of its own,
 `results/NAME.md`.
@@ -19,8 +20,9 @@ from sims.report.results import Found
 
 PROSE_WIDTH = 110
 
-_PART = re.compile(r"(?P<head><!-- tables: (?P<name>[\w-]+) -->\n).*?(?P<end>^<!-- end -->$)", re.S | re.M)
-_MARKER = re.compile(r"^<!-- (?:tables: (?P<name>[\w-]+)|end) -->$", re.M)
+_HEAD = r"<!-- tables: (?P<name>[\w-]+)(?:, only (?P<number>\d+))? -->"
+_PART = re.compile(rf"(?P<head>{_HEAD}\n).*?(?P<end>^<!-- end -->$)", re.S | re.M)
+_MARKER = re.compile(rf"^(?:{_HEAD}|<!-- end -->)$", re.M)
 
 
 def names_in(text: str) -> list[str]:
@@ -63,13 +65,26 @@ def filled(text: str, results: Sequence[Found]) -> str:
         raise click.ClickException(
             f"no markers for {', '.join(unplaced)}; add <!-- tables: {unplaced[0]} --> and <!-- end -->"
         )
-    parts = {result.experiment.name: _part(result) for result in results}
+    by_name = {result.experiment.name: result for result in results}
 
     def fill_part(match: re.Match[str]) -> str:
-        part = parts.get(match["name"])
-        return match[0] if part is None else f"{match['head']}\n{part}\n{match['end']}"
+        found = by_name.get(match["name"])
+        if found is None:
+            return match[0]
+        if match["number"]:
+            found = _with_one_table(found, int(match["number"]))
+        return f"{match['head']}\n{_part(found)}\n{match['end']}"
 
     return _PART.sub(fill_part, text)
+
+
+def _with_one_table(found: Found, number: int) -> Found:
+    if not 1 <= number <= len(found.tables):
+        raise click.ClickException(
+            f"cannot insert table {number} of {found.experiment.name}; "
+            f"give its marker a number from 1 to {len(found.tables)}"
+        )
+    return replace(found, tables=(found.tables[number - 1],))
 
 
 def _part(found: Found) -> str:

@@ -15,7 +15,6 @@ from pathlib import Path
 import click
 
 from sims.experiments import NAMES
-from sims.experiments.experiment import TABLES
 from sims.report.document import page_of
 from tests.tools import peer_tables
 
@@ -45,11 +44,6 @@ def _run(*arguments: str | Path, is_captured: bool = False) -> str:
     return output
 
 
-def _measure_tuning() -> str:
-    _run("sims.experiments.tuning", "--out", OUTPUT)
-    return (OUTPUT / "tuning" / TABLES).read_text("utf-8")
-
-
 def _measure_peers(name: str) -> str:
     output = _run(*published_arguments(name, OTHER_LIBRARIES), "--json", is_captured=True)
     return "\n".join(table.markdown() for table in peer_tables.tables(json.loads(output)))
@@ -62,7 +56,6 @@ MEASUREMENTS = {
     "peers": lambda: _measure_peers("peers"),
     "peers-80ms": lambda: _measure_peers("peers-80ms"),
     "repairs": lambda: _run("sims.repair", "--markdown", is_captured=True),
-    "tuning": _measure_tuning,
 }
 """The function that returns the tables of each marker, in Markdown."""
 
@@ -70,7 +63,7 @@ MEASUREMENTS = {
 def published_arguments(name: str, page: Path) -> list[str]:
     """Return what follows `python -m` in the command with which a page's tables for `name` were made."""
     text = page.read_text("utf-8").replace("\\\n", " ")
-    marker = f"<!-- (?:tables:|command of) {name} -->"
+    marker = f"<!-- (?:tables:|command of) {name}(?:, only [0-9]+)? -->"
     command = re.search(rf"^{marker}\s+```sh\npython -m (.*)$", text, re.MULTILINE)
     if command is None:
         raise click.ClickException(

@@ -1,16 +1,20 @@
 """The manual's tables are replaced by those that their commands print."""
 
+import re
 import shutil
 
 import click
 import pytest
 from click.testing import CliRunner
 
+from gossipgroups.formatting.tables import Table
 from sims.calling import faults
 from sims.experiments import NAMES, load
 from sims.interfaces import rows
 from sims.interfaces.subjects import SECTIONS
+from sims.report import document
 from sims.report.document import names_in, page_of
+from sims.report.results import Found
 from tests.tools import figures
 from tests.tools.conftest import ROOT
 from tests.tools.figures import INDEX, MARKED_TABLE, MEASUREMENTS, filled, published_arguments
@@ -71,7 +75,7 @@ def test_experiment_rewrites_only_its_own_section(tmp_path, monkeypatch):
     monkeypatch.setenv("PYTHONPATH", str(ROOT))
     command = "python -m sims.experiments.floods"
     page = page_of(INDEX, "floods")
-    old = page.read_text("utf-8").replace(f"{command} --runs 3", f"{command} --quick")
+    old = page.read_text("utf-8").replace(command, f"{command} --quick")
     page.write_text(old, "utf-8")
     assert CliRunner().invoke(figures.main, ["floods"], catch_exceptions=False).exit_code == 0
     new = page.read_text("utf-8")
@@ -80,3 +84,12 @@ def test_experiment_rewrites_only_its_own_section(tmp_path, monkeypatch):
     assert new.startswith(before)
     assert new.endswith(rest.partition("<!-- end -->")[2])
     assert published_arguments("floods", page) == ["sims.experiments.floods", "--quick"]
+
+
+def test_marker_selects_one_table():
+    tables = tuple(Table(title, ("column",), ((1,),)) for title in ("First", "Second"))
+    found = Found(load("swim"), "command", "facts", tables, b"")
+    page = "<!-- tables: swim, only {} -->\n<!-- end -->\n"
+    assert re.findall(r"\*\*(.*)\*\*", document.filled(page.format(2), [found])) == ["Second"]
+    with pytest.raises(click.ClickException, match="from 1 to 2"):
+        document.filled(page.format(3), [found])

@@ -67,7 +67,7 @@ def test_cases_cover_every_preset_and_condition() -> None:
 def test_chosen_size_replaces_the_others() -> None:
     cases = EXPERIMENT.cases(Scale(quick=False, seed=0, options={"nodes": 1000}))
     assert {(case.preset, case.nodes, case.stalled) for case in cases} == {("lan", 1000, 0)}
-    assert {case.loss for case in cases} == {0.0, 0.05}
+    assert {case.loss for case in cases} == {0.0, 0.05, 0.25}
     assert {case.crash for case in cases} == detection.CRASH_KINDS.keys()
 
 
