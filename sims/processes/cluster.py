@@ -6,6 +6,7 @@ blocked.
 
 import json
 import os
+import signal
 import subprocess
 import sys
 from collections.abc import AsyncIterator, Callable, Sequence
@@ -108,6 +109,10 @@ class WorkerProcess:
             self._ready.set()
         elif message["id"] in self._replies:
             self._replies[message["id"]].send_nowait(message)
+
+    def signal(self, number: signal.Signals) -> None:
+        """Send a signal to the process."""
+        self._process.send_signal(number)
 
     async def end(self) -> None:
         """Kill the process and wait for it to exit."""
