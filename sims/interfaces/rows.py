@@ -9,10 +9,9 @@ from sims.interfaces.subjects import Section
 
 CPU, ELAPSED, VIRTUAL = "CPU", "elapsed", "virtual"
 """The measures that are in seconds."""
-BYTES, INSTRUCTIONS = "bytes", "instructions"
+BYTES = "bytes"
 TIME_UNITS = ((1.0, "s"), (1e-3, "ms"), (1e-6, "µs"))
 BYTE_UNITS = ((2.0**20, "MiB"), (2.0**10, "KiB"), (1.0, "B"))
-UNITS = {BYTES: BYTE_UNITS, INSTRUCTIONS: ((1e6, "million"),)}
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,7 +36,7 @@ class Row:
 
     def _format_median(self, samples: list[float]) -> str:
         value = median(samples)
-        units = UNITS.get(self.measure, TIME_UNITS)
+        units = BYTE_UNITS if self.measure == BYTES else TIME_UNITS
         scale, unit = next((entry for entry in units if value >= entry[0]), units[-1])
         return f"{shown(value / scale)} {unit}"
 

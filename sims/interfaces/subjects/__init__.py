@@ -17,9 +17,8 @@ _REDIS = ("redis-server",)
 _HTTP = ("httpx2", "uvicorn")
 
 SECTIONS = {
-    "summary": Section("The main ratios", "what", ("kinship", "redis", "tooz"), (*_REDIS, "valgrind")),
+    "summary": Section("The main ratios", "what", ("kinship", "redis", "tooz"), _REDIS),
     "start": Section("The start of a process", "start", ("kinship", "redis", "tooz"), _REDIS),
-    "instructions": Section("A start, beside the last release", "process", programs=("valgrind",)),
     "idle": Section("An idle process", "idle process", ("kinship",)),
     "reads": Section("Reads and owners", "read", ("kinship", "redis", "tooz"), _REDIS),
     "changes": Section("Joins, leaves and updates", "change", ("redis", "tooz"), _REDIS),

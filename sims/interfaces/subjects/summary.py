@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 
 from sims.interfaces.rows import CPU, Row
-from sims.interfaces.subjects import commands, instructions, messages, pacing, reads
+from sims.interfaces.subjects import commands, messages, pacing, reads
 from sims.interfaces.timing import Extent
 
 
@@ -21,4 +21,3 @@ def measure(extent: Extent) -> Iterator[Row]:
         yield in_asyncio
         yield of_function
     yield from commands.compare_commands(extent.choose(100, 10_000, 20_000), ["`members`"], extent.rounds)
-    yield from instructions.measure(extent)
