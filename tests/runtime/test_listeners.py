@@ -93,6 +93,27 @@ def test_closed_socket_still_counts_except_in_a_fork(monkeypatch):
     assert select_held([identity]) == set()
 
 
+@pytest.mark.parametrize("host", ["127.0.0.1", "0.0.0.0"])
+def test_later_request_inspects_only_its_own_socket(host, monkeypatch):
+    inspect, inspected = listeners._inspect, []
+    with socket.create_server((host, 0)) as server:
+        address = "127.0.0.1", server.getsockname()[1]
+        first = find_entrances(address)
+        monkeypatch.setattr(listeners, "_inspect", lambda number: inspected.append(number) or inspect(number))
+        assert find_entrances(address) == first
+        assert inspected == [server.fileno()]
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs inodes and a second loopback address")
+def test_remembered_socket_hides_neither_its_neighbour_nor_its_successor():
+    with listen() as first:
+        port, identity = first.getsockname()[1], identity_of(first)
+        with socket.create_server(("127.0.0.2", port)) as neighbour:
+            assert addresses(neighbour.getsockname()) == {neighbour.getsockname()}
+    with listen(port) as successor:
+        assert identity_of(successor) != identity
+
+
 def test_search_continues_after_unused_descriptors(monkeypatch):
     fcntl = pytest.importorskip("fcntl")
     monkeypatch.setattr(listeners, "MAX_UNUSED_RUN", 100)

@@ -30,6 +30,7 @@ class Listener(NamedTuple):
     identity: str
     """Equal in all processes among which the kernel distributes the socket's connections."""
     inode: int
+    descriptor: int
 
 
 _remembered: dict[Listener, int] = {}
@@ -44,7 +45,7 @@ def find_entrances(address: LocalAddress | None) -> list[Listener]:
 
     Those are all of them if the address is unknown, or if an adapter has substituted that of a proxy.
     """
-    listeners = list(_find_open())
+    listeners = _recall_open(address) or list(_find_open())
     if address is not None:
         for candidates in (listeners, _list_remembered()):
             on_port = [listener for listener in candidates if listener.address[1] == address[1]]
@@ -80,6 +81,26 @@ def _remember(listeners: list[Listener]) -> list[Listener]:
 
 def _list_remembered() -> list[Listener]:
     return [listener for listener, pid in _remembered.copy().items() if pid == os.getpid()]
+
+
+def _recall_open(address: LocalAddress | None) -> list[Listener]:
+    """Return the remembered sockets of a port that are still open, if one of them accepts this address.
+
+    That spares each probe a search, whose cost grows with the server's open connections.
+    """
+    if address is None:
+        return []
+    host, port = address
+    on_port = [one for one in _list_remembered() if one.address[1] == port and _is_still_open(one)]
+    wildcard = "::" if ":" in host else "0.0.0.0"  # noqa: S104  (only compared)
+    return on_port if any(one.address[0] in (host, wildcard) for one in on_port) else []
+
+
+def _is_still_open(listener: Listener) -> bool:
+    try:
+        return _inspect(listener.descriptor) == listener
+    except OSError:
+        return False
 
 
 class _BorrowedSocket(_socket.socket):
@@ -125,9 +146,9 @@ def _inspect(descriptor: int) -> Listener | None:
     inode = os.fstat(descriptor).st_ino
     if not is_unix and sock.getsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT):
         # Each worker may have bound its own.
-        return Listener(address, f"{name} in network {network_id()}", inode)
+        return Listener(address, f"{name} in network {network_id()}", inode, descriptor)
     # Containers can use one address for different sockets. On macOS, where they cannot, TCP's inodes are 0.
-    return Listener(address, f"{name!r} with inode {inode}", inode)
+    return Listener(address, f"{name!r} with inode {inode}", inode, descriptor)
 
 
 def _is_listening(sock: _socket.socket) -> bool:
