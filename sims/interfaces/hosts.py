@@ -41,14 +41,17 @@ def open_in_asyncio(url: str) -> Iterator[tuple[BlockingCoordinator, Run]]:
 
 
 @contextmanager
-def open_in_trio(seed: str) -> Iterator[Coordinator]:
-    """Yield a trio coordinator. Its reads are plain functions, so the calling thread may use them."""
-    opened: Future[Coordinator] = Future()
+def open_in_trio(seed: str) -> Iterator[tuple[Coordinator, Run]]:
+    """Like `open_in_asyncio`. A trio coordinator's reads are plain functions, so any thread may use them."""
+    opened: Future[tuple[Coordinator, Run]] = Future()
     is_done = threading.Event()
 
     async def hold_open() -> None:
         async with open_coordinator("in-trio", seeds=seed, cluster=CLUSTER) as coordinator:
-            opened.set_result(coordinator)
+            token = trio.lowlevel.current_trio_token()
+            opened.set_result(
+                (coordinator, lambda work: trio.from_thread.run(lambda: work, trio_token=token))
+            )
             await trio.to_thread.run_sync(is_done.wait)
 
     thread = threading.Thread(target=trio.run, args=[hold_open])

@@ -3,19 +3,32 @@
 import asyncio
 import json
 import os
+import socket
 import sys
+import threading
 import time
 import traceback
 from collections.abc import Coroutine
 from contextlib import AsyncExitStack
 from datetime import datetime
+from functools import partial
 from importlib import import_module
 from pathlib import Path
 from typing import Any
 
-from gossipgroups import KeySet, get_coordinator, run_every, run_keys, run_shards
+import trio
+
+from gossipgroups import (
+    KeySet,
+    get_coordinator,
+    open_coordinator,
+    run_every,
+    run_keys,
+    run_shards,
+    start_every,
+)
 from sims.interfaces.baselines import LOOPBACK, kinship_config
-from sims.interfaces.hosts import CAPABILITIES, url_of
+from sims.interfaces.hosts import CAPABILITIES, CLUSTER, url_of
 from sims.processes.cluster import WORKER_TIMEOUT
 
 BODIES = {"/small": b"ok", "/large": bytes(1 << 20)}
@@ -81,6 +94,9 @@ class Services:
         self._coordinator = await self._stack.enter_async_context(coordinator)
         return str(coordinator.node.address)
 
+    async def read_name(self) -> str:
+        return self._coordinator.node.name
+
     async def count_sent_bytes(self) -> int:
         return int(self._coordinator.stats()["sent_bytes"])
 
@@ -112,14 +128,39 @@ class Services:
         if kind == "shards":
             self._start_task(run_shards(self._coordinator, group, count, job))
         else:
-            self._start_task(run_keys(self._coordinator, group, KeySet(range(count)), job))
+            self._keys = KeySet(range(count))
+            self._start_task(run_keys(self._coordinator, group, self._keys, job))
 
-    async def start_periodic_jobs(self, group: str, count: int, period: float) -> None:
-        async def job(tick: datetime) -> None:
+    async def replace_keys(self, first: int) -> None:
+        self._keys.replace(range(first, first + len(self._keys)))
+
+    async def start_periodic_jobs(self, seed: str, host: str, count: int, period: float) -> None:
+        """Start a node too, because trio needs a coordinator of its own kind."""
+
+        def note_start(tick: datetime, stop: object = None) -> None:
             self._delays.append((tick.timestamp(), time.time() - tick.timestamp()))
 
-        for number in range(count):
-            self._start_task(run_every(self._coordinator, group, period, job, key=f"job-{number}"))
+        async def job(tick: datetime) -> None:
+            note_start(tick)
+
+        async def run_in_trio() -> None:
+            async with open_coordinator(str(os.getpid()), seeds=seed, cluster=CLUSTER) as coordinator:
+                await coordinator.join_group("all", create=True)
+                async with trio.open_nursery() as nursery:
+                    for key in keys:
+                        nursery.start_soon(partial(run_every, coordinator, "all", period, job, key=key))
+
+        keys = [f"job-{number}" for number in range(count)]
+        if host == "trio":
+            threading.Thread(target=trio.run, args=[run_in_trio]).start()
+            return
+        await self.start(seed)
+        await self.join("all")
+        for key in keys:
+            if host == "asyncio":
+                self._start_task(run_every(self._coordinator, "all", period, job, key=key))
+            else:
+                start_every(self._coordinator, "all", period, note_start, key=key)
 
     async def take_delays(self) -> list[tuple[float, float]]:
         """Return the tick of each periodic run since the last call, and the seconds until it began."""
@@ -160,6 +201,19 @@ class Services:
             while not server.started:
                 await asyncio.sleep(0.01)
         return int(server.servers[0].sockets[0].getsockname()[1])
+
+    async def serve_probes(self, port: int) -> int:
+        """Become one of the workers that serve `make_app` on a port, and return that port."""
+        import uvicorn  # noqa: PLC0415
+
+        from gossipgroups.web import make_app  # noqa: PLC0415
+
+        probes = make_app(self._coordinator, ready=lambda: True)
+        config = uvicorn.Config(probes, http="h11", lifespan="off", log_level="error", timeout_keep_alive=600)
+        listener = socket.create_server((LOOPBACK, port), reuse_port=True)
+        listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self._start_task(uvicorn.Server(config).serve([listener]))
+        return int(listener.getsockname()[1])
 
     # Baselines.
 

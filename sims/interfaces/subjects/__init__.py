@@ -15,6 +15,7 @@ class Section(NamedTuple):
 
 _REDIS = ("redis-server",)
 _HTTP = ("httpx2", "uvicorn")
+_WEB = ("httpx2", "prometheus_client", "starlette")
 
 SECTIONS = {
     "summary": Section("The main ratios", "what", ("kinship", "redis", "tooz"), _REDIS),
@@ -29,7 +30,12 @@ SECTIONS = {
     "calls": Section("Calls through a transport", "call", _HTTP),
     "server": Section("Sealed and plain servers", "request", _HTTP),
     "jobs": Section("Jobs", "job", ("kinship",)),
-    "web": Section("Web endpoints", "endpoint", ("httpx2", "prometheus_client", "starlette")),
+    "periodic": Section("Periodic jobs", "ticks"),
+    "named_keys": Section("Operating a job with named keys", "named keys", ("kinship", *_WEB)),
+    "probes": Section("Readiness probes", "probe", ("starlette", *_HTTP)),
+    "doors": Section("A cold start without seed daemons, in a simulation", "cold start"),
+    "stop": Section("The stop on SIGTERM", "stop"),
+    "web": Section("Web endpoints", "endpoint", _WEB),
     "commands": Section("Commands", "command", programs=("serf",)),
     "simulation": Section("Simulations", "simulation"),
 }

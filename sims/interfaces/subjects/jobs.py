@@ -1,28 +1,25 @@
-"""The CPU time of three processes, when the third joins a job and leaves it, and the delay of ticks.
+"""The CPU time of three processes, when the third joins a job and leaves it.
 
 The floor divides the parts by kinship's rendezvous hashing in each member, and starts and cancels one
 member's share of asyncio tasks.
 """
 
 import asyncio
-import time
-from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from importlib import import_module
-from itertools import chain, cycle, product
+from itertools import cycle, product
 
 from gossipgroups import KeySet, get_coordinator, runners
 from sims.interfaces.hosts import url_of
 from sims.interfaces.peer import Peer
-from sims.interfaces.rows import CPU, ELAPSED, Row
+from sims.interfaces.rows import CPU, Row
 from sims.interfaces.services import Services
 from sims.interfaces.subjects.idle import start_cluster
 from sims.interfaces.timing import Extent, compare, cpu_time_of, looped, time_once, wait_until
 
 MEMBERS = ("alice", "bob", "carol")
 FLOOR = "hashing and tasks (floor)"
-PERIOD = 3.0
 TOLERANCE = 0.25
 """By which a member's share may differ from an equal one. A job balances shards, not keys."""
 
@@ -39,7 +36,7 @@ async def _run_floor(count: int) -> None:
     await asyncio.wait(tasks)
 
 
-def _wait_for_balance(workers: Sequence[Peer], count: int) -> None:
+def wait_for_balance(workers: Sequence[Peer], count: int) -> None:
     """Wait until every part runs, the shares are about equal, and none has changed since the last look."""
     share = count / len(workers)
     running: list[int] = []
@@ -83,52 +80,19 @@ def _measure_job(kind: str, count: int, rounds: int) -> Iterator[Row]:
         pids = [peer.pid for peer in peers]
         for peer in others:
             peer.call(Services.start_job, "all", kind, count)
-        _wait_for_balance(others, count)
+        wait_for_balance(others, count)
         for verb, workers in (("joins", peers), ("leaves", others)):
             used = cpu_time_of(pids)
             if third in workers:
                 third.call(Services.start_job, "all", kind, count)
             else:
                 third.call(Services.cancel_job)
-            _wait_for_balance(workers, count)
+            wait_for_balance(workers, count)
             used = cpu_time_of(pids) - used
             floor, _ = time_once(lambda: asyncio.run(_run_floor(count)))
             yield Row(f"a member {verb}, {count:,} {kind}", CPU, [used], FLOOR, [floor])
         if kind == "shards":
             yield _compare_runners(seed, count, rounds)
-
-
-async def _time_floor(count: int) -> float:
-    """Return how late the last of some asyncio tasks wakes up, when all sleep until the same moment."""
-
-    async def sleep() -> float:
-        await asyncio.sleep(due - time.time())
-        return time.time() - due
-
-    due = time.time() + 0.1
-    return max(await asyncio.gather(*(sleep() for _ in range(count))))
-
-
-def _measure_ticks(count: int, rounds: int) -> Row:
-    """All the jobs tick at the same moment, which is the worst case."""
-    delays: defaultdict[float, list[float]] = defaultdict(list)
-
-    def read_latest_starts() -> list[float]:
-        for tick, delay in chain.from_iterable(peer.call(Services.take_delays) for peer in peers):
-            delays[tick].append(delay)
-        # The first complete tick may have waited for the jobs to spread.
-        return [max(delays[tick]) for tick in sorted(delays) if len(delays[tick]) == count][1:]
-
-    with ExitStack() as stack:
-        _, peers = start_cluster(stack, len(MEMBERS))
-        for peer in peers:
-            peer.call(Services.start_periodic_jobs, "all", count, PERIOD)
-        for done in range(rounds):
-            wait_until(lambda: len(read_latest_starts()) > done, "a tick of all jobs", interval=0.7)  # noqa: B023
-        latest = read_latest_starts()[:rounds]
-    floor = [asyncio.run(_time_floor(count)) for _ in latest]
-    what = f"from a tick to the last start of {count} periodic jobs"
-    return Row(what, ELAPSED, latest, "asyncio.sleep (floor)", floor)
 
 
 def measure(extent: Extent) -> Iterator[Row]:
@@ -137,4 +101,3 @@ def measure(extent: Extent) -> Iterator[Row]:
     yield from _measure_job("shards", shards, extent.rounds)
     yield from _measure_job("keys", keys, extent.rounds)
     yield _compare_replacements(keys, extent.rounds)
-    yield _measure_ticks(extent.choose(10, 100, 300), extent.rounds)

@@ -38,7 +38,7 @@ class Readers:
         peer.call(Services.host, GROUP.decode(), size)
         self._in_threads = enter(get_coordinator(url_of(seed), "in-threads"))
         self._in_asyncio, self._run = enter(open_in_asyncio(url_of(seed)))
-        self._in_trio = enter(open_in_trio(seed))
+        self._in_trio, _ = enter(open_in_trio(seed))
         self._in_tooz = enter(open_in_tooz(url_of(seed)))
         self._members = self._in_threads.get_members(GROUP).get()
         assert len(self._members) == size

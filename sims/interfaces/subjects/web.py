@@ -43,7 +43,7 @@ def _getter(application: Any, path: str) -> Callable[[], Awaitable[httpx2.Respon
     return get
 
 
-def _compare_endpoints(coordinator: BlockingCoordinator, run: Run, size: int, rounds: int) -> Iterator[Row]:
+def compare_endpoints(coordinator: BlockingCoordinator, run: Run, size: str, rounds: int) -> Iterator[Row]:
     application = make_app(coordinator, page=True)
     get_metrics, get_members = _getter(application, "/metrics"), _getter(application, "/members")
 
@@ -68,7 +68,7 @@ def _compare_endpoints(coordinator: BlockingCoordinator, run: Run, size: int, ro
         ("an update of the live page", update_page, DUMP, looped(lambda: json.dumps(page))),
     ):
         timings = compare({what: awaited(run, ours), baseline: theirs}, rounds)
-        yield timings.row(f"{what}, {size:,} members", what, baseline)
+        yield timings.row(f"{what}, {size}", what, baseline)
 
 
 def measure(extent: Extent) -> Iterator[Row]:
@@ -77,4 +77,4 @@ def measure(extent: Extent) -> Iterator[Row]:
             seed = peer.call(Services.start)
             peer.call(Services.host, "web", size)
             with open_in_asyncio(url_of(seed)) as (coordinator, run):
-                yield from _compare_endpoints(coordinator, run, size, extent.rounds)
+                yield from compare_endpoints(coordinator, run, f"{size:,} members", extent.rounds)
