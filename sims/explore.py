@@ -17,7 +17,6 @@ from pathlib import Path
 
 import click
 
-from gossipgroups.formatting.tables import Table
 from gossipgroups.formatting.text import counted
 from gossipgroups.testing.sweep import Where, options, sweep
 from sims.processes.progress import open_progress
@@ -33,6 +32,7 @@ from sims.schedules.schedule import begin, finish
 from sims.schedules.shrinking import ATTEMPTS
 from sims.scripts.catalogue import announce
 from sims.scripts.command import LongCommand, on_interrupt, resume_advice
+from sims.tables import Table
 
 MAX_SHRUNK = 3
 """Maximum number of failing schedules to shrink and save. The rest are only listed."""

@@ -16,12 +16,12 @@ from typing import NamedTuple
 import click
 import trio
 
-from gossipgroups.formatting.tables import Table
 from sims.measures.quantile import quantile
 from sims.processes.cluster import WORKER_TIMEOUT, Cluster, open_cluster
 from sims.processes.progress import Lines, Progress
 from sims.scripts.catalogue import announce
 from sims.scripts.command import LongCommand
+from sims.tables import Table
 
 PROCESSES = 4
 CLUSTERS = 5

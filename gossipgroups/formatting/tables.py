@@ -1,12 +1,8 @@
-"""Immutable tables that render to a terminal, Markdown or HTML."""
+"""Immutable tables that render to HTML."""
 
-import shutil
 from collections.abc import Iterator
 from dataclasses import dataclass
 from html import escape
-from textwrap import fill
-
-from gossipgroups.formatting.layout import Column, lay_out
 
 Cell = str | int | float | None
 
@@ -24,25 +20,6 @@ class Table:
         for row in self.rows:
             if len(row) != len(self.columns):
                 raise ValueError(f"table {self.title!r}: {row} has {len(row)} cells, not {len(self.columns)}")
-
-    def text(self, width: int | None = None) -> str:
-        """Render as plain text. The default width is the terminal's, or 80 columns in a pipe."""
-        width = width or shutil.get_terminal_size().columns
-        columns = [
-            Column(heading, [shown(row[at]) for row in self.rows], self._is_text(at))
-            for at, heading in enumerate(self.columns)
-        ]
-        title, note = (fill(text, width, break_on_hyphens=False) for text in (self.title, self.note))
-        return "\n\n".join(filter(None, (title, lay_out(columns, width), note))) + "\n"
-
-    def markdown(self) -> str:
-        """Render as Markdown."""
-        rules = [":--" if self._is_text(at) else "--:" for at in range(len(self.columns))]
-        lines = [self.columns, rules, *(map(shown, row) for row in self.rows)]
-        table = "\n".join(
-            "| " + " | ".join(cell.replace("|", "\\|") for cell in line) + " |" for line in lines
-        )
-        return "\n\n".join(part for part in (f"**{self.title}**", table, self.note) if part) + "\n"
 
     def html(self) -> str:
         """Render as HTML."""

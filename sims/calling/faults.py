@@ -9,12 +9,13 @@ from math import inf
 
 import trio
 
-from gossipgroups.formatting.tables import Cell, Table
+from gossipgroups.formatting.tables import Cell
 from gossipgroups.formatting.text import counted
 from sims.calling.fleet import MEMBERS, Fleet, Request, open_fleet
 from sims.calling.member import CALL_SECONDS, Mode
 from sims.calling.traffic import ROUTES
 from sims.processes.progress import open_progress
+from sims.tables import Table
 
 RATE = 40
 """Requests a second by each route. A caller that is short of CPU time sends fewer."""

@@ -8,7 +8,7 @@ import sys
 
 import click
 
-from gossipgroups.formatting.tables import Cell, Table
+from gossipgroups.formatting.tables import Cell
 from gossipgroups.formatting.text import counted
 from gossipgroups.testing.sweep import Where, options, sweep
 from sims.endurance.conditions import CONDITIONS
@@ -18,6 +18,7 @@ from sims.endurance.verdicts import Result, endure
 from sims.processes.progress import open_progress
 from sims.scripts.catalogue import announce
 from sims.scripts.command import LongCommand, on_interrupt, resume_advice
+from sims.tables import Table
 
 COLUMNS = ("condition", "KiB", "datagrams", "log lines", "recovery, s", "CPU, s", "verdict")
 NOTE = (

@@ -12,7 +12,7 @@ from statistics import mean, median
 from typing import TYPE_CHECKING
 
 from gossipgroups.config import Config
-from gossipgroups.formatting.tables import Cell, Table, shown
+from gossipgroups.formatting.tables import Cell, shown
 from gossipgroups.protocol.groups.rules import Create, Join, Leave
 from gossipgroups.testing.medium import HEADER_BYTES, Line
 from sims.engine import Process, Simulation, address_of
@@ -21,6 +21,7 @@ from sims.experiments.runs import RUNS, explain_ranges, ranged, repeated
 from sims.measures.changes import Changes
 from sims.measures.quantile import quantile
 from sims.measures.rows import grouped, number, numbers
+from sims.tables import Table
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure

@@ -10,13 +10,14 @@ from statistics import mean, median
 from typing import TYPE_CHECKING
 
 from gossipgroups.config import Config
-from gossipgroups.formatting.tables import Cell, Table, shown
+from gossipgroups.formatting.tables import Cell, shown
 from gossipgroups.protocol.groups.rules import Create
 from gossipgroups.testing.medium import CLEAR, HEADER_BYTES, Line
 from sims.engine import Process, Simulation, address_of
 from sims.experiments.experiment import Experiment, Row, Scale, main
 from sims.measures.rows import grouped, number, numbers
 from sims.measures.settling import SETTLED, Change, Settlings
+from sims.tables import Table
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 import click
 
 from gossipgroups.config import PRESETS
-from gossipgroups.formatting.tables import Cell, Table, shown
+from gossipgroups.formatting.tables import Cell, shown
 from gossipgroups.testing.latency import Latency, LogNormal, Uniform
 from gossipgroups.testing.medium import CALM, Line
 from sims.engine import Process, Simulation, address_of
@@ -24,6 +24,7 @@ from sims.measures.crashes import follow_crash
 from sims.measures.leaves import Leaves
 from sims.measures.quantile import quantile
 from sims.measures.rows import grouped, number, numbers
+from sims.tables import Table
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure

@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 import gossipgroups
-from gossipgroups.formatting.tables import Cell, Table
+from gossipgroups.formatting.tables import Cell
 from gossipgroups.formatting.text import counted
 from gossipgroups.protocol import node
 from gossipgroups.testing.sweep import Where, options, sweep
@@ -41,6 +41,7 @@ from sims.processes.progress import Progress, open_progress
 from sims.scripts.catalogue import announce
 from sims.scripts.command import as_typed, on_interrupt, resume_advice
 from sims.scripts.extras import require
+from sims.tables import Table
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure

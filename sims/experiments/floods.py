@@ -10,7 +10,7 @@ from dataclasses import asdict, dataclass
 from typing import TYPE_CHECKING
 
 from gossipgroups.events import Event, MemberJoinedGroup, MemberLeftGroup
-from gossipgroups.formatting.tables import Table, shown
+from gossipgroups.formatting.tables import shown
 from gossipgroups.protocol.convergence.operations import Outcome
 from gossipgroups.protocol.groups.rules import Join, Leave
 from gossipgroups.protocol.registers import encode_capabilities
@@ -22,6 +22,7 @@ from sims.experiments.runs import RUNS, repeated
 from sims.measures.cluster import make_whole, start_nodes
 from sims.measures.quantile import quantile
 from sims.measures.rows import number, numbers
+from sims.tables import Table
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure

@@ -12,7 +12,6 @@ from statistics import median
 from typing import TYPE_CHECKING
 
 from gossipgroups.config import Config
-from gossipgroups.formatting.tables import Table
 from gossipgroups.formatting.text import counted
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.swim.parts import Part
@@ -21,6 +20,7 @@ from sims.experiments.experiment import Experiment, Row, Scale, main
 from sims.experiments.runs import RUNS, by_run, explain_ranges, ranged, repeated
 from sims.measures.cluster import start_nodes
 from sims.measures.removals import Notice, Removals, between
+from sims.tables import Table
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from gossipgroups.config import Config
 from gossipgroups.events import Event, MemberLeftGroup, NodeFailed
-from gossipgroups.formatting.tables import Table, shown
+from gossipgroups.formatting.tables import shown
 from gossipgroups.formatting.text import counted
 from gossipgroups.protocol.convergence.operations import Applied, Outcome
 from gossipgroups.protocol.groups.rules import Command, Create, Delete, Join, Leave
@@ -21,6 +21,7 @@ from sims.experiments.experiment import Experiment, Row, Scale, main
 from sims.measures.cluster import NOTHING, is_whole, join_all, make_whole, start_nodes
 from sims.measures.quantile import quantile
 from sims.measures.rows import number, numbers
+from sims.tables import Table
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure

@@ -10,7 +10,7 @@ from dataclasses import asdict, dataclass, field, replace
 from typing import TYPE_CHECKING
 
 from gossipgroups.config import PRESETS
-from gossipgroups.formatting.tables import Cell, Table
+from gossipgroups.formatting.tables import Cell
 from gossipgroups.plan import LATENCIES as MEDIANS
 from gossipgroups.plan import Network, Plan, Times, plan
 from gossipgroups.protocol.groups.rules import Leave
@@ -25,6 +25,7 @@ from sims.measures.memory import held_bytes
 from sims.measures.quantile import quantile
 from sims.measures.rows import grouped, number, numbers
 from sims.measures.settling import Settlings
+from sims.tables import Table
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure

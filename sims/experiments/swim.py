@@ -10,7 +10,7 @@ from statistics import mean, median
 from typing import TYPE_CHECKING
 
 from gossipgroups.config import Config
-from gossipgroups.formatting.tables import Table, shown
+from gossipgroups.formatting.tables import shown
 from gossipgroups.protocol.swim.parts import Part
 from gossipgroups.testing.latency import Constant
 from gossipgroups.testing.medium import CLEAR
@@ -19,6 +19,7 @@ from sims.experiments.experiment import Experiment, Row, Scale, main
 from sims.measures.cluster import start_nodes
 from sims.measures.first_ping import FirstPing
 from sims.measures.removals import Removals
+from sims.tables import Table
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure

@@ -9,7 +9,7 @@ from dataclasses import asdict, dataclass
 from typing import TYPE_CHECKING
 
 from gossipgroups.config import Config
-from gossipgroups.formatting.tables import Cell, Table, shown
+from gossipgroups.formatting.tables import Cell, shown
 from gossipgroups.protocol.groups.rules import Leave
 from gossipgroups.testing.medium import HEADER_BYTES, Line
 from sims.engine import Process, Simulation, address_of
@@ -21,6 +21,7 @@ from sims.measures.leaves import Leaves
 from sims.measures.quantile import quantile
 from sims.measures.rows import grouped, number, numbers
 from sims.measures.settling import Settlings
+from sims.tables import Table
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes

@@ -10,7 +10,7 @@ from statistics import median
 from typing import TYPE_CHECKING
 
 from gossipgroups.config import Config
-from gossipgroups.formatting.tables import Cell, Table, shown
+from gossipgroups.formatting.tables import Cell, shown
 from gossipgroups.protocol.groups.rules import Join, Leave, Update
 from gossipgroups.protocol.registers import decode_capabilities, encode_capabilities
 from gossipgroups.testing.latency import LogNormal
@@ -21,6 +21,7 @@ from sims.experiments.runs import RUNS, explain_ranges, ranged, repeated
 from sims.measures.changes import Changes
 from sims.measures.quantile import quantile
 from sims.measures.rows import grouped, number, numbers
+from sims.tables import Table
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure

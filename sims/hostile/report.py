@@ -7,9 +7,9 @@ from collections.abc import Mapping
 from typing import Any
 
 import gossipgroups
-from gossipgroups.formatting.tables import Table
 from sims.hostile.figures import AttackResult, Churn, Figure, Skipped
 from sims.hostile.options import Options
+from sims.tables import Table
 
 Row = tuple[str, str, str]
 

@@ -4,8 +4,9 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from statistics import median, quantiles
 
-from gossipgroups.formatting.tables import Cell, Table, shown
+from gossipgroups.formatting.tables import Cell, shown
 from sims.interfaces.subjects import Section
+from sims.tables import Table
 
 CPU, ELAPSED, VIRTUAL = "CPU", "elapsed", "virtual"
 """The measures that are in seconds."""

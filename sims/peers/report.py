@@ -6,9 +6,10 @@ from math import inf, isfinite
 from statistics import fmean, median
 from typing import Any
 
-from gossipgroups.formatting.tables import Cell, Table, shown
+from gossipgroups.formatting.tables import Cell, shown
 from sims.peers.phases import Options, Samples
 from sims.peers.systems import SUBJECT, System
+from sims.tables import Table
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,11 +9,11 @@ from math import inf
 
 import click
 
-from gossipgroups.formatting.tables import Table
 from gossipgroups.formatting.text import counted
 from gossipgroups.testing.sweep import Where, options, sweep
 from sims.repair.cases import Case, draw
 from sims.repair.run import Outcome, run
+from sims.tables import Table
 
 DIFFERENCES = {
     "200 of 200 updated": Case(200, 200, capability_bytes=500),

@@ -6,7 +6,8 @@ The code that tabulated their rows is gone, so their tables are read back from t
 import re
 from dataclasses import dataclass
 
-from gossipgroups.formatting.tables import Cell, Table, shown
+from gossipgroups.formatting.tables import Cell, shown
+from sims.tables import Table
 
 _TABLE = re.compile(
     r"\*\*(?P<title>.+)\*\*\n\n(?P<lines>(?:\|.*\n){2,})(?:\n(?P<note>(?!\*\*).+)\n)?\n?",

@@ -12,7 +12,6 @@ from typing import Any
 
 import click
 
-from gossipgroups.formatting.tables import Table
 from gossipgroups.formatting.text import counted
 from sims.experiments import load
 from sims.experiments.experiment import (
@@ -27,6 +26,7 @@ from sims.experiments.experiment import (
 )
 from sims.experiments.journal import CASES, read_header, why_unverifiable
 from sims.report.removed import REMOVED, Removed, read_tables
+from sims.tables import Table
 
 INTERRUPTED = "interrupted"
 

@@ -3,11 +3,12 @@
 from collections.abc import Iterable, Iterator, Sequence
 from statistics import fmean
 
-from gossipgroups.formatting.tables import Cell, Table, shown
+from gossipgroups.formatting.tables import Cell, shown
 from sims.scorecard.calibration import LOSS, FalseAlarms, Miss
 from sims.scorecard.figures import TOLERANCES
 from sims.scorecard.scores import Scores
 from sims.scorecard.verdicts import Difference
+from sims.tables import Table
 
 
 def tabulate(scores: Scores) -> Table:

@@ -10,13 +10,13 @@ import click
 import trio
 
 from gossipgroups.config import PRESETS
-from gossipgroups.formatting.tables import Table
 from sims.processes.cluster import WorkerFailed
 from sims.processes.progress import open_progress
 from sims.scripts.catalogue import announce
 from sims.scripts.command import LongCommand
 from sims.soak import real
 from sims.soak.growth import MIN_SAMPLES
+from sims.tables import Table
 
 REAL_SAMPLES = 240
 """Maximum number of samples in a real-time soak test. Short runs take fewer, about one per second."""

@@ -8,7 +8,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from statistics import median
 
-from gossipgroups.formatting.tables import Cell, Table
+from gossipgroups.formatting.tables import Cell
+from sims.tables import Table
 
 MIN_SAMPLES = 9
 """Minimum number of samples, which gives three for each third of the run."""

@@ -15,12 +15,13 @@ from typing import Any
 import trio
 
 from gossipgroups import Key, KeyFile, KeyRing
-from gossipgroups.formatting.tables import Cell, Table
+from gossipgroups.formatting.tables import Cell
 from sims.processes.cluster import WORKER_TIMEOUT, Cluster
 from sims.processes.group import NAMES, group_of
 from sims.processes.progress import Progress
 from sims.processes.worker import GROUP
 from sims.soak.growth import Tolerance, Verdict, judge, table
+from sims.tables import Table
 
 GRACE = 5.0
 """Seconds for the last changes to converge, before the views are compared."""

@@ -14,10 +14,10 @@ from statistics import fmean
 from typing import TYPE_CHECKING
 
 from gossipgroups.config import Config
-from gossipgroups.formatting.tables import Table
 from gossipgroups.testing.sweep import Where, sweep
 from sims.engine import Simulation, address_of
 from sims.experiments.experiment import Experiment, Row, Scale
+from sims.tables import Table
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure

@@ -5,9 +5,10 @@ The command's own table gives every time with three digits and its range, which 
 
 import click
 
-from gossipgroups.formatting.tables import Table, shown
+from gossipgroups.formatting.tables import shown
 from sims.peers.report import METRICS
 from sims.peers.systems import PEERS, SUBJECT
+from sims.tables import Table
 
 SYSTEMS = (SUBJECT, *PEERS)
 STARTS = {

@@ -7,7 +7,6 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from gossipgroups.formatting.tables import Table
 from sims.calling import faults
 from sims.experiments import NAMES, load
 from sims.interfaces import rows
@@ -15,6 +14,7 @@ from sims.interfaces.subjects import SECTIONS
 from sims.report import document
 from sims.report.document import names_in, page_of
 from sims.report.results import Found
+from sims.tables import Table
 from tests.tools import figures
 from tests.tools.conftest import ROOT
 from tests.tools.figures import INDEX, MARKED_TABLE, MEASUREMENTS, filled, published_arguments

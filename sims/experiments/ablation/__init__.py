@@ -15,11 +15,12 @@ from typing import TYPE_CHECKING
 
 import click
 
-from gossipgroups.formatting.tables import Cell, Table
+from gossipgroups.formatting.tables import Cell
 from sims.experiments.ablation.mechanisms import MECHANISMS
 from sims.experiments.ablation.stubs import check_interpreted, find_target, replaced
 from sims.experiments.experiment import Experiment, Row, Scale
 from sims.measures.rows import grouped, number, numbers
+from sims.tables import Table
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure

@@ -6,12 +6,13 @@ from typing import TYPE_CHECKING
 
 import click
 
-from gossipgroups.formatting.tables import Table, shown
+from gossipgroups.formatting.tables import shown
 from sims.experiments import runs
 from sims.experiments.deployment.cluster import COST, DNS_LAG, SEEDS, STALL, STALL_INTERVAL, Case, Deployment
 from sims.experiments.experiment import Experiment, Row, Scale
 from sims.measures.quantile import quantile
 from sims.measures.rows import grouped, numbers
+from sims.tables import Table
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure

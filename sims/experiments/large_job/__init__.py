@@ -4,13 +4,14 @@ from collections.abc import Sequence
 from dataclasses import asdict
 from typing import TYPE_CHECKING
 
-from gossipgroups.formatting.tables import Table, shown
+from gossipgroups.formatting.tables import shown
 from gossipgroups.formatting.text import counted
 from sims.experiments.deployment import KILLS, LOSS, LOST_MACHINES
 from sims.experiments.experiment import Experiment, Row, Scale
 from sims.experiments.large_job.workers import CAUSES, START_SPREAD, Case, Workers
 from sims.measures.quantile import quantile
 from sims.measures.rows import numbers
+from sims.tables import Table
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure

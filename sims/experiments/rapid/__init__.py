@@ -6,11 +6,12 @@ from typing import TYPE_CHECKING
 
 import click
 
-from gossipgroups.formatting.tables import Cell, Table, shown
+from gossipgroups.formatting.tables import Cell, shown
 from gossipgroups.formatting.text import counted
 from sims.experiments.experiment import Experiment, Row, Scale
 from sims.experiments.rapid.scenarios import FAULTS, SPREADS, Case, run
 from sims.measures.rows import number
+from sims.tables import Table
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure
