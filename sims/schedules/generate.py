@@ -357,8 +357,10 @@ class StepGenerator:
         return (InFlight(name, self.rng.randint(1, 8)),)
 
     def attack(self) -> Steps:
-        if self.rng.random() < 0.1:
+        if (chance := self.rng.random()) < 0.1:
             return self._reflection()
+        if chance < 0.2:
+            return self._relay()
         name, count = self.rng.choice(tuple(ATTACKS)), self.rng.choice((1, 8, 64))
         return (Attack(name, count, self.rng.choice((0.0, 0.5, 5.0))),)
 
@@ -370,6 +372,18 @@ class StepGenerator:
             self._fault("crash", slot),
             self._fault("start elsewhere", slot),
             Attack("send back", 64, 1.0),
+            Wait(2.0),
+            Heal(),
+        )
+
+    def _relay(self) -> Steps:
+        """Start a process whose peers' replies reach it only as the attacker's copies."""
+        slot = self.slot
+        return (
+            *(Cut(other, slot) for other in range(self.nodes) if other != slot),
+            self._fault("crash", slot),
+            self._fault("start elsewhere", slot),
+            Attack("send again from elsewhere", 64, 1.0),
             Wait(2.0),
             Heal(),
         )
