@@ -63,6 +63,8 @@ class HistoryEntries:
 
     def make(self, events: list[Event], snapshot: Snapshot, *, is_starting: bool) -> list[Event]:
         """Return the entries for the events, if any, that led to a snapshot."""
+        if not (events or self._suspects):
+            return []
         if not self._downloaded or trio.current_time() > self._reported_by:
             self._downloaded = set()  # an emptied set would keep its memory
         found: dict[str | None, list[str]] = {}
