@@ -30,7 +30,7 @@ def follow_readme(url: str, folder: Path) -> None:
     readme = (ROOT / "README.md").read_text("utf-8")
     (folder / "examples").mkdir(parents=True)
     shutil.copy(ROOT / "examples/property_test.py", folder / "examples")
-    (folder / "worker.py").write_text(re.findall(r"```python\n(.*?)```", readme, re.DOTALL)[0], "utf-8")
+    (folder / "worker.py").write_text(re.findall(r"```python\n(.*?)```", readme, re.DOTALL)[-1], "utf-8")
     uses = readme.partition("## Simulate and test")[2].partition("\n## ")[0]
     simulation, _scripts_of_the_checkout, property_test = re.findall(r"```sh\n(.*?)```", uses, re.DOTALL)
     run(sys.executable, "-m", "venv", folder / ".venv")

@@ -59,7 +59,7 @@ def test_property_test_passes(tmp_path):
 
 
 def test_longer_search_finds_the_tutorials_test(tmp_path):
-    for name in ("agent.py", "client.py", "test_agents.py"):
+    for name in ("service.py", "client.py", "test_agents.py"):
         code = sample("tutorial.md", f"# {name}").code
         (tmp_path / name).write_text(re.sub(r"max_examples=\d+", "max_examples=2", code), "utf-8")
     [command] = commands_of(sample("testing.md", "--minutes"))

@@ -17,7 +17,23 @@ from tests.support.waiting import LIMIT, wait_until
 pytestmark = pytest.mark.usefixtures("own_runtime_directory")
 
 README = blocks_of(ROOT / "README.md")
-PROGRAM, _, SINGLE_JOB, SHARDS = [block.code for block in README if block.language == "python"]
+SERVICE, _, PROGRAM = [block.code for block in README if block.language == "python"]
+SINGLE_JOB = """
+async def send_reminders(tick):
+    print("sending the reminders due at", tick)
+
+await gossipgroups.run_every(coordinator, "workers", "5s", send_reminders, key="reminders")
+"""
+SHARDS = """
+async def serve(shard):
+    print("serving shard", shard)
+    try:
+        await asyncio.Event().wait()
+    finally:
+        print("released shard", shard)
+
+await gossipgroups.run_shards(coordinator, "workers", 2, serve)
+"""
 
 
 def sessions_of(blocks):
@@ -53,6 +69,12 @@ def check_command(command, shown):
         return without_random_values(printed) == without_random_values(shown)
 
     wait_until(prints_sample, printed)
+
+
+def test_service_and_its_commands_are_those_that_the_tutorials_tests_run():
+    tutorial = [block.code for block in blocks_of(ROOT / "docs" / "tutorial.md")]
+    (commands,) = [block.code for block in README if "uvicorn" in block.code]
+    assert [code for code in (SERVICE, *commands.splitlines()) if code not in tutorial] == []
 
 
 def test_two_workers_print_what_the_readme_shows(tmp_path):
