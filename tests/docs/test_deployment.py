@@ -21,7 +21,8 @@ ROOT = Path(__file__).parents[2]
 EXAMPLES = ROOT / "examples/kubernetes"
 MANIFESTS = {path.name: path.read_text("utf-8") for path in sorted(EXAMPLES.glob("*.yaml"))}
 DEPLOYMENT = (ROOT / "docs/deployment.md").read_text("utf-8")
-SYSTEMD = DEPLOYMENT.split("\n## systemd\n")[1].split("\n## ")[0]
+UNIT = ROOT / "examples/systemd/gossipgroups.service"
+SYSTEMD = UNIT.read_text("utf-8")
 
 
 def client_url(text):
@@ -109,14 +110,12 @@ def test_unit_finds_its_credential_before_systemd_251():
     assert re.search(r"ExecStart=.*--keys (\S+)", SYSTEMD)[1] == "${CREDENTIALS_DIRECTORY}/" + credential
 
 
-def test_unit_has_low_exposure(tmp_path):
+def test_unit_has_low_exposure():
     analyse = shutil.which("systemd-analyze")
     if not analyse or b"--offline" not in subprocess.check_output([analyse, "--help"]):
         pytest.skip("needs systemd-analyze 250 or later")
-    unit = tmp_path / "gossipgroups.service"
-    unit.write_text(re.search(r"```ini\n(.*?)```", SYSTEMD, re.DOTALL)[1])
     # The threshold is in tenths, with a margin because the weights differ between versions.
-    subprocess.run([analyse, "security", "--offline=true", "--threshold=20", unit], check=True)
+    subprocess.run([analyse, "security", "--offline=true", "--threshold=20", UNIT], check=True)
 
 
 def test_manual_links_to_every_kubernetes_file_and_copies_no_manifest():
