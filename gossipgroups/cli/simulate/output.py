@@ -209,11 +209,6 @@ def _group_titles(result: Result) -> dict[str, str]:
     return titles
 
 
-def text(scenario: Scenario, summary: Summary, source: str) -> str:
-    """Return one group's summary for a terminal. `source` says where the figures come from."""
-    return report(scenario, Result(0, "", {GROUP: summary}), source)
-
-
 def report(scenario: Scenario, result: Result, source: str) -> str:
     """Return the summary of all groups, jobs and exceptions for a terminal."""
     parts = [fill(f"{describe(scenario)}. {source}", WIDTH, break_on_hyphens=False)]
