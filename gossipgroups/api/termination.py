@@ -1,4 +1,9 @@
-"""Takes the steps of `stop_steps.py` in a real process, with a signal handler and a thread."""
+"""Takes the steps of `stop_steps.py` in a real process, with a signal handler and a thread.
+
+Like any Python handler, this one runs only in the main thread, so a long call of a C extension delays it. A
+signal that arrives while the process is suspended can go to another thread, and then waits until the main
+thread wakes.
+"""
 
 import os
 import signal

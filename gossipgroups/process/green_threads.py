@@ -5,6 +5,10 @@ failure detection. The application's code runs in the kind of thread that `threa
 
 Green locks are unsafe across native threads. The two sides therefore share only native locks, which are never
 held across a green switch, and a native thread reaches green ones only through their `Hub`.
+
+With `patch_all(thread=False)`, the application's code runs in native threads, as it does without a patch. If
+httpx2 is installed, eventlet's resolver imports it, and eventlet's patch then logs a harmless
+`AttributeError`, unless `EVENTLET_NO_GREENDNS=yes` is set.
 """
 
 __lazy_modules__ = ["outcome"]  # it comes with trio

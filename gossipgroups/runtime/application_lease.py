@@ -1,7 +1,8 @@
 """The application's lease: a member that does not renew it in time leaves its groups.
 
 An expired lease restarts at the next renewal. Time spent paused counts towards expiry, because the
-application did no work during the pause.
+application did no work during the pause. A member that joins while the lease is expired leaves after at most
+one more lease, unless the application renews it.
 """
 
 from collections.abc import Callable

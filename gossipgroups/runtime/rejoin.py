@@ -4,6 +4,9 @@ Applications join only once, so a single long pause would otherwise remove their
 the expiry and the renewal, a membership is *suspended*: peers have seen it leave, but the application can
 still update or end it. This runs in the gossip loop, where expiry, renewal and operations have a defined
 order.
+
+An update of a suspended membership returns `False`, and the member returns with those capabilities. A renewal
+creates a deleted group again. The application's first join afterwards takes the restored member's place.
 """
 
 from collections.abc import Callable
@@ -165,7 +168,8 @@ class Rejoiner:
         if is_worth_logging(self._failures):  # many hosted members must not fill the log
             logger.warning(
                 "coordinator %(coordinator)r cannot rejoin group %(group_id)r as %(member_id)r after its "
-                "lease expired: %(error)s (memberships lost so far: %(count)d)",
+                "lease expired: %(error)s (memberships lost so far: %(count)d). Later renewals do not try "
+                "again, so the program must join again",
                 coordinator=self._handle.settings.name,
                 group_id=join.group,
                 member_id=join.member,

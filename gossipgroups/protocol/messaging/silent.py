@@ -3,7 +3,7 @@
 Such a node is declared dead after about two seconds, but may be running behind a short outage. The asker
 therefore reports its members as failed. A node that has just joined, such as that of `gossipgroups ask`, has
 not witnessed the death. Its seed sends it the records of those members, which is also its only evidence that
-the node did not simply exit.
+the node did not simply exit. They are sent once, so packet loss can hide those members from that asker.
 """
 
 from collections.abc import Collection, Iterable, Iterator

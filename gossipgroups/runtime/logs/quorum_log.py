@@ -83,7 +83,8 @@ class QuorumLog:
     def _log_lease_end(self, votes: Votes) -> None:
         logger.warning(
             "coordinator %(coordinator)r is cancelling any jobs that it runs, so that other hosts can take "
-            "them over: fewer than half of the %(count)d voting hosts have answered it within %(seconds)g s",
+            "them over: fewer than half of the %(count)d voting hosts have answered it within %(seconds)g s. "
+            "This host is probably cut off; run 'gossipgroups check' here",
             coordinator=self._name,
             count=votes.voters,
             seconds=LEASE_PERIODS * self._config.probe_period,
