@@ -110,12 +110,7 @@ class Inquiries:
             if node_id not in self._asked:
                 self._ask(node_id, now)
 
-        may_miss_exit = not all(map(self._exits.is_connected, self._electorate.holders(now)))
-        must_recheck = may_miss_exit or (bool(self._electorate.absent) and not has_majority)
-        if self._workers.groups and not self._founding.is_founded:
-            informants, periods = [*seeds, *self._healthy_workers()], UNFOUNDED_RECHECK_PERIODS
-        else:
-            informants, periods = (self._healthy_workers() or seeds) if must_recheck else [], RECHECK_PERIODS
+        informants, periods = self._choose_informants(seeds, has_majority, now)
         if informants and now >= self._recheck_at:
             self._recheck_at, self._rechecks = now + periods * self._period, self._rechecks + 1
             self._ask(informants[self._rechecks % len(informants)], now)
@@ -123,6 +118,17 @@ class Inquiries:
         self._send(now)
         times = [min(question.send_at, question.ends_at) for question in self._open.values()]
         self.deadline = min([*times, self._recheck_at if informants else inf])
+
+    def _choose_informants(
+        self, seeds: list[NodeId], has_majority: bool, now: float
+    ) -> tuple[list[NodeId], float]:
+        """Return the peers that the node keeps asking in turn, and the probe periods between questions."""
+        if self._workers.groups and not self._founding.is_founded:
+            return [*seeds, *self._healthy_workers()], UNFOUNDED_RECHECK_PERIODS
+        may_miss_exit = not all(map(self._exits.is_connected, self._electorate.holders(now)))
+        if may_miss_exit or (self._electorate.absent and not has_majority):
+            return self._healthy_workers() or seeds, RECHECK_PERIODS
+        return [], RECHECK_PERIODS
 
     def _can_answer(self, node_id: NodeId) -> bool:
         """Return whether a node is a present peer, and is not suspected."""
@@ -166,25 +172,27 @@ class Inquiries:
         if question is None or question.after != answer.after:
             return
         listed = [entry.node_id for entry in answer.absentees]
-        is_last = not (answer.has_more and listed)
+        page_end = listed[-1] if answer.has_more and listed else None
         self._exits.add((node_id for node_id in answer.exited if node_id != self._state.me), now)
         if self.is_new(now):
             for entry in answer.absentees:
                 self._electorate.adopt(AbsentNode.decode(entry, now), now)
         if answer.live == self._state.live.digest and self._workers.tags <= unpack_tags(answer.vouches_for):
-            on_page = (
-                one
-                for one in self._electorate.absent
-                if answer.after < one and (is_last or one <= listed[-1])
-            )
+            on_page = self._absent_between(answer.after, page_end)
             self._exits.add((node_id for node_id in on_page if node_id not in listed), now)
 
-        if is_last:
+        if page_end is None:
             del self._open[peer.node_id]
-            self._is_answered |= bool(answer.vouches_for) or not self._open
-            new_until = self._new_until if self._founding.is_founded else inf
-            self._new_until = min(new_until, now + NEW_PERIODS * self._period)
-            if is_founded or answer.vouches_for:  # until 0.12.0, which can only vouch
-                self._founding.on_word()
+            self._on_whole_list(now, vouches=bool(answer.vouches_for), is_founded=is_founded)
         else:
-            self._open[peer.node_id] = _Question(now + GIVE_UP_PERIODS * self._period, after=listed[-1])
+            self._open[peer.node_id] = _Question(now + GIVE_UP_PERIODS * self._period, after=page_end)
+
+    def _absent_between(self, after: bytes, last: NodeId | None) -> list[NodeId]:
+        return [one for one in self._electorate.absent if after < one and (last is None or one <= last)]
+
+    def _on_whole_list(self, now: float, *, vouches: bool, is_founded: bool) -> None:
+        self._is_answered |= vouches or not self._open
+        new_until = self._new_until if self._founding.is_founded else inf
+        self._new_until = min(new_until, now + NEW_PERIODS * self._period)
+        if is_founded or vouches:  # until 0.12.0, which can only vouch
+            self._founding.on_word()

@@ -192,34 +192,11 @@ class Witness:
 
     def _publish(self, tally: Tally, now: float) -> None:
         electorate, founding = self._electorate, self._founding
-        has_lease, holders = self._lease.is_valid(now), electorate.holders(now)
-        # In a tie, each side may hand over its own shards, once it knows which workers are on the other.
-        silent = self._peers.silent()
-        silent_workers = sorted(silent & self._workers.ids)
-        # The other side cannot see an exit on this one, so the tie outlasts it for as long as the lease does.
-        has_same_sides = tally.absent == self._absent_in_tie and not silent
-        is_tie = tally.is_tie or (has_same_sides and not tally.has_most_hosts)
-        is_settled_tie = is_tie and all(map(self._dies_late, silent_workers))
-        self._absent_in_tie = tally.absent if is_settled_tie and has_lease and tally.absent else None
-        claims = electorate.claims_in_force(now)
-        if is_settled_tie:
-            claims.update(dict.fromkeys(silent_workers))  # they count as absent, with unknown claims
-        is_informed = self._inquiries.is_informed and founding.is_founded
-        is_informed &= now >= electorate.meets_successors_by
-        has_votes = (tally.has_majority or is_settled_tie) and self._peers.outnumbers_busy_machines()
+        has_lease = self._lease.is_valid(now)
         self._has_met_host |= tally.reached > 1
         lone_count = founding.census if founding.is_founded and not self._has_met_host else Census()
-        standing = Standing(
-            may_keep=has_lease,
-            may_start=has_lease and is_informed and has_votes,
-            is_founded=founding.is_founded,
-            awaits_seeds=founding.awaited is not None,
-            may_be_cut_off=not lone_count.has_majority,
-            holders=claims,
-        )
-        if standing != self.standing:
-            self.standing = standing
-        held_until = max(map(electorate.claims_end, holders.values()), default=-inf)
+        self._update_standing(tally, lone_count, now, has_lease=has_lease)
+        held_until = max(map(electorate.claims_end, electorate.holders(now).values()), default=-inf)
         self.report = QuorumReport(
             has_jobs=bool(self._workers.groups),
             tally=tally,
@@ -231,6 +208,35 @@ class Witness:
             held_until=held_until,
             timed_out=electorate.timed_out,
         )
+
+    def _update_standing(self, tally: Tally, lone_count: Census, now: float, *, has_lease: bool) -> None:
+        electorate, founding = self._electorate, self._founding
+        silent = self._peers.silent()
+        is_settled_tie = self._is_settled_tie(tally, silent)
+        self._absent_in_tie = tally.absent if is_settled_tie and has_lease and tally.absent else None
+        claims = electorate.claims_in_force(now)
+        if is_settled_tie:  # the silent workers count as absent, with unknown claims
+            claims.update(dict.fromkeys(sorted(silent & self._workers.ids)))
+        is_informed = self._inquiries.is_informed and founding.is_founded
+        is_informed &= now >= electorate.meets_successors_by
+        has_votes = (tally.has_majority or is_settled_tie) and self._peers.outnumbers_busy_machines()
+        standing = Standing(
+            may_keep=has_lease,
+            may_start=has_lease and is_informed and has_votes,
+            is_founded=founding.is_founded,
+            awaits_seeds=founding.awaited is not None,
+            may_be_cut_off=not lone_count.has_majority,
+            holders=claims,
+        )
+        if standing != self.standing:
+            self.standing = standing
+
+    def _is_settled_tie(self, tally: Tally, silent: set[NodeId]) -> bool:
+        """In a tie, each side may hand over its own shards, once it knows which workers are on the other."""
+        # The other side cannot see an exit on this one, so the tie outlasts it for as long as the lease does.
+        has_same_sides = tally.absent == self._absent_in_tie and not silent
+        is_tie = tally.is_tie or (has_same_sides and not tally.has_most_hosts)
+        return is_tie and all(map(self._dies_late, silent & self._workers.ids))
 
     def _dies_late(self, suspect: NodeId) -> bool:
         """Return whether a suspect has a long silence timeout.
