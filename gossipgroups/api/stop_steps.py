@@ -91,9 +91,8 @@ class Stopper(ABC):
         """Undo the latest `hold` of an owner, if there is one."""
         if holders := [holder for holder in self._holders.copy() if holder.owner is owner]:
             self._holders.remove(holders[-1])
-            if (
-                stop := self.stop
-            ) is not None:  # the handler stays, or a repeated signal would cut the exit short
+            if (stop := self.stop) is not None:
+                # The handler stays, or a repeated signal would cut the exit short.
                 stop.has_program_moved_on = True
             elif not self._holders:
                 self._uninstall()

@@ -90,9 +90,7 @@ class _RealStopper(Stopper):
                 for future, seconds in steps:
                     with suppress(TimeoutError):
                         future.result(seconds)
-            except (
-                BaseException
-            ):  # a broken log filter, for example, must not make the process ignore SIGTERM
+            except BaseException:  # a broken log filter must not make the process ignore SIGTERM
                 self._kill()
 
         current_exit.get().last_steps.append(self._ignore_repetitions)
@@ -186,9 +184,8 @@ def _after_fork_in_child() -> None:
         parent._uninstall()
     _restore_mask()
     if (stop := parent.stop) is not None and stop.is_final and not stop.released.done():
-        c_signals.die_of(
-            signal.SIGTERM
-        )  # as when a pool replaces its signalled workers, which would be orphans
+        # As when a pool replaces its signalled workers, which would be orphans.
+        c_signals.die_of(signal.SIGTERM)
 
 
 if hasattr(os, "register_at_fork"):
