@@ -60,7 +60,11 @@ def test_coordinators_work_during_and_after_a_thread_limit(monkeypatch):
 def test_crash_of_the_thread_releases_the_ports(monkeypatch):
     port = free_port()
     coordinator = gg.get_coordinator(f"{URL}&bind=127.0.0.1:{port}&listener_port={port}", "a")
+    earlier = set(threading.enumerate())
     coordinator.start()
+    (callbacks,) = (
+        one for one in set(threading.enumerate()) - earlier if one.name == "gossipgroups-callbacks"
+    )
     socket.create_connection(("127.0.0.1", port)).close()
     crash = f"{__name__}.Loop._run_round"
     monkeypatch.setattr(crash, lambda *_: 1 / 0)
@@ -70,6 +74,8 @@ def test_crash_of_the_thread_releases_the_ports(monkeypatch):
         socket.create_connection(("127.0.0.1", port))
     with socket.socket(type=socket.SOCK_DGRAM) as successor:
         successor.bind(("127.0.0.1", port))
+    callbacks.join(LIMIT)
+    assert not callbacks.is_alive()
 
 
 def test_seeds_are_read_outside_the_gossip_thread():
