@@ -8,7 +8,8 @@ held across a green switch, and a native thread reaches green ones only through 
 
 With `patch_all(thread=False)`, the application's code runs in native threads, as it does without a patch. If
 httpx2 is installed, eventlet's resolver imports it, and eventlet's patch then logs a harmless
-`AttributeError`, unless `EVENTLET_NO_GREENDNS=yes` is set.
+`AttributeError`, unless `EVENTLET_NO_GREENDNS=yes` is set. The trio API is a poor fit, because `trio.run`
+blocks the hub, which delays log records and SRV lookups.
 """
 
 __lazy_modules__ = ["outcome"]  # it comes with trio
