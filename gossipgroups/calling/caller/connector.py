@@ -11,7 +11,6 @@ import ssl
 import sys
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import AbstractAsyncContextManager
-from inspect import signature
 from math import inf
 from typing import Any
 
@@ -27,6 +26,7 @@ from gossipgroups.calling.rules.choice import Member
 from gossipgroups.calling.rules.health import describe_error
 from gossipgroups.calling.tls.keychain import NO_COMMON_KEY, Credentials, needs_tls
 from gossipgroups.errors import GossipError, InvalidValue
+from gossipgroups.introspection import inspect_callable
 from gossipgroups.process.futures import Future
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.keys import PLAIN
@@ -409,7 +409,5 @@ def shortage_in(error: Exception, unrelated: BaseException | None) -> Shortage |
 
 def _takes_tls(connect: Callable[..., object]) -> bool:
     """`**options` does not count, because such a function might ignore the context, and send plain text."""
-    try:
-        return "tls" in signature(connect).parameters
-    except TypeError, ValueError:  # a built-in may have no signature
-        return False
+    signature = inspect_callable(connect, follow_wrapped=True).signature
+    return signature is not None and "tls" in signature.parameters
