@@ -5,10 +5,13 @@ authorities. The original class must be used instead, but its setters then call 
 do after a late monkey patch by gevent. So the attributes are set through the built-in class beneath it.
 """
 
+import _ssl
 import ssl
-from _ssl import _SSLContext
+import sys
 from collections.abc import Callable
 from typing import Any
+
+from gossipgroups.errors import InvalidValue
 
 HANDSHAKE_RECORD = 22
 """The first byte that a TLS client sends."""
@@ -18,9 +21,9 @@ CLIENT_HELLO = 1
 def create_strict_context(role: int) -> Any:
     """Return an `SSLContext` for TLS 1.3 that requires the other side's certificate, and trusts nobody."""
     original: Any = next(kind for kind in ssl.SSLContext.__mro__ if "truststore" not in kind.__module__)
-    context, built_in = original(role), vars(_SSLContext)
-    built_in["minimum_version"].__set__(context, ssl.TLSVersion.TLSv1_3)
-    built_in["verify_mode"].__set__(context, ssl.CERT_REQUIRED)
+    context = original(role)
+    _set_built_in(context, "minimum_version", ssl.TLSVersion.TLSv1_3)
+    _set_built_in(context, "verify_mode", ssl.CERT_REQUIRED)
     return context
 
 
@@ -37,4 +40,14 @@ def on_client_hello(context: ssl.SSLContext, callback: Callable[[Any, bytes], No
         if (direction, record_type, message_type) == ("read", HANDSHAKE_RECORD, CLIENT_HELLO):
             callback(connection, data)
 
-    vars(_SSLContext)["_msg_callback"].__set__(context, on_message)
+    _set_built_in(context, "_msg_callback", on_message)
+
+
+def _set_built_in(context: ssl.SSLContext, name: str, value: object) -> None:
+    try:
+        getattr(_ssl._SSLContext, name).__set__(context, value)
+    except AttributeError as error:
+        raise InvalidValue(
+            f"cannot use TLS under the cluster's key with Python {sys.version.split()[0]}, whose module ssl "
+            f"has changed its internals ({error}); upgrade gossipgroups, or use an older Python"
+        ) from error
