@@ -1,6 +1,7 @@
 """HTTP/2, gRPC and WebSockets prove the cluster's key, and follow its rotation. All on loopback."""
 
 import asyncio
+import re
 import socket
 from contextlib import nullcontext
 from functools import partial
@@ -40,13 +41,21 @@ async def serve_uvicorn(cluster, coordinator):
     await cluster.serve(coordinator, http="zttp", http2=True)
 
 
-async def serve_grpc(cluster, coordinator):
+async def serve_grpc(cluster, coordinator, options=()):
     async def echo(request, _context):
         return request
 
+    async def watch(request, _context):
+        yield request
+        await asyncio.Event().wait()
+
     grpc, tls = import_module("grpc"), ServerTLS(coordinator)
-    methods = {"Echo": grpc.unary_unary_rpc_method_handler(echo)}
-    server = grpc.aio.server(handlers=[grpc.method_handlers_generic_handler("Agent", methods)])
+    methods = {
+        "Echo": grpc.unary_unary_rpc_method_handler(echo),
+        "Watch": grpc.unary_stream_rpc_method_handler(watch),
+    }
+    handlers = [grpc.method_handlers_generic_handler("Agent", methods)]
+    server = grpc.aio.server(handlers=handlers, options=options)
     port = tls.add_grpc_port(server, "127.0.0.1:0")
     await server.start()
     cluster.push_async_callback(server.stop, None)
@@ -111,6 +120,21 @@ async def test_rotation_loses_no_call_over_grpc():
         caller = await cluster.join("caller")
         async with Clients(caller, GROUP, grpc_channel, import_module("grpc").RpcError) as clients:
             await rotate_under_load(cluster, lambda: clients.call(lambda member: echo(member.client)))
+
+
+@in_asyncio
+async def test_grpc_options_of_the_reference_end_a_stream_under_a_removed_key():
+    options = [(name, 500) for name in re.findall(r"`(grpc\.\w+)`", ServerTLS.add_grpc_port.__doc__)]
+    async with Cluster() as cluster:
+        alice = await cluster.join("alice", OLD, NEW)
+        port = await serve_grpc(cluster, alice, options)
+        async with grpc_channel("127.0.0.1", port, context_of(alice, alice, OLD)) as channel:
+            stream = channel.unary_stream("/Agent/Watch")(b"hello")
+            assert await stream.read() == b"hello"
+            await alice.use_key(NEW.id)
+            await alice.remove_key(OLD.id, force=True)
+            with pytest.raises(import_module("grpc").RpcError):
+                await asyncio.wait_for(stream.read(), 30)
 
 
 @in_asyncio

@@ -79,9 +79,9 @@ class ServerTLS:
     def add_grpc_port(self, server: Any, address: str) -> int:
         """Make a gRPC `server` listen at an `address` such as `"0.0.0.0:0"`, and return the port.
 
-        gRPC cannot end a single connection. `Clients` closes those of a removed key, but to shut out a thief
-        who is already connected, restart the server, or give it the option `grpc.max_connection_age_ms`.
-        Raises `CoordinatorClosed` if the coordinator has not started.
+        gRPC cannot end a single connection. To shut out a thief who is already connected under a removed key,
+        restart the server, or give it the options `grpc.max_connection_age_ms` and
+        `grpc.max_connection_age_grace_ms`. Raises `CoordinatorClosed` if the coordinator has not started.
         """
         if not self._has_tls:
             return int(server.add_insecure_port(address))

@@ -1,4 +1,8 @@
-"""Gives the cluster's certificates to gRPC, which has a TLS library of its own."""
+"""Gives the cluster's certificates to gRPC, which has a TLS library of its own.
+
+grpcio's Python API has no option for the TLS version, so it also accepts TLS 1.2. Nor can it end a
+connection, or add an interceptor to an existing server, so only the handshake checks the key.
+"""
 
 __lazy_modules__ = ["gossipgroups.calling.tls.certificates"]  # only sealed calls need it
 
