@@ -1,5 +1,6 @@
 """ASGI middleware: error containment, and the limits on who may read the page and the metrics."""
 
+from collections.abc import Callable
 from ipaddress import ip_address
 from urllib.parse import urlsplit
 
@@ -10,6 +11,10 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 from gossipgroups.process.error_boundary import ErrorBoundary
 
 _PROXY_HEADERS = ("forwarded", "via", "x-forwarded-", "x-real-ip")
+_NOT_LOCAL_HOST = (
+    "Invalid host header: against DNS rebinding, it must be localhost, a loopback address or the name given "
+    "to --http, also from a reverse proxy\n"
+)
 _NOT_LOOPBACK = (
     "only served to clients on loopback: tunnel with 'ssh -L' or 'kubectl port-forward' and open localhost, "
     "or start the node with --public-page\n"
@@ -54,78 +59,59 @@ def _is_connection_failure(error: Exception) -> bool:
     return others is None
 
 
-class LocalHostsOnly:
-    """Rejects requests unless their `Host` is `localhost`, a loopback address or `name`.
+class _Guard:
+    """Passes on the requests that it `admits`, and answers the others itself."""
 
-    Starlette's `TrustedHostMiddleware` cannot match an address range, nor IPv6 addresses in older versions.
-    """
-
-    def __init__(self, app: ASGIApp, name: str) -> None:
-        self._app = app
-        self._name = name
+    def __init__(self, app: ASGIApp, admits: Callable[[Scope], bool], status: int, reason: str) -> None:
+        self._app, self._admits, self._status, self._reason = app, admits, status, reason
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Handle one request."""
-        is_local = _has_local_host(Headers(scope=scope), self._name)
-        app = self._app if is_local else PlainTextResponse("Invalid host header", 400)
+        app = self._app if self._admits(scope) else PlainTextResponse(self._reason, self._status)
         await app(scope, receive, send)
 
 
-class LoopbackClientsOnly:
-    """Rejects requests unless a program on this machine has made them for itself.
+def local_hosts_only(app: ASGIApp, name: str) -> ASGIApp:
+    """Reject requests unless their `Host` is `localhost`, a loopback address or `name`.
+
+    Starlette's `TrustedHostMiddleware` cannot match an address range, nor IPv6 addresses in older versions.
+    """
+    return _Guard(app, lambda scope: _has_local_host(scope, name), 400, _NOT_LOCAL_HOST)
+
+
+def loopback_clients_only(app: ASGIApp, name: str) -> ASGIApp:
+    """Reject requests unless a program on this machine has made them for itself.
 
     A reverse proxy connects from loopback too, and so does a browser that DNS rebinding has misled. Their
     headers give them away.
     """
 
-    def __init__(self, app: ASGIApp, name: str) -> None:
-        self._app = app
-        self._name = name
-
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Handle one request."""
-        headers, client = Headers(scope=scope), scope.get("client")
+    def admits(scope: Scope) -> bool:
+        client = scope.get("client")
         is_on_loopback = client is not None and _is_loopback(client[0])
-        if is_on_loopback and _has_local_host(headers, self._name) and not _is_forwarded(headers):
-            await self._app(scope, receive, send)
-        else:
-            await PlainTextResponse(_NOT_LOOPBACK, 403)(scope, receive, send)
+        return is_on_loopback and _has_local_host(scope, name) and not _is_forwarded(scope)
+
+    return _Guard(app, admits, 403, _NOT_LOOPBACK)
 
 
-class PrivateClientsOnly:
-    """Rejects the requests of a service's public clients."""
-
-    def __init__(self, app: ASGIApp) -> None:
-        self._app = app
-
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Handle one request."""
-        if is_public_client(scope):
-            await PlainTextResponse(_NOT_PRIVATE, 403)(scope, receive, send)
-        else:
-            await self._app(scope, receive, send)
+def private_clients_only(app: ASGIApp) -> ASGIApp:
+    """Reject the requests of a service's public clients."""
+    return _Guard(app, lambda scope: not is_public_client(scope), 403, _NOT_PRIVATE)
 
 
-class PageIsOff:
-    """Answers in place of a route that `make_app` serves only with `page=True`."""
-
-    def __init__(self, app: ASGIApp) -> None:
-        pass
-
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Handle one request."""
-        await PlainTextResponse("not served: pass page=True to make_app\n", 404)(scope, receive, send)
+def page_is_off(app: ASGIApp) -> ASGIApp:
+    """Answer in place of a route that `make_app` serves only with `page=True`."""
+    return _Guard(app, lambda _: False, 404, "not served: pass page=True to make_app\n")
 
 
 def is_public_client(scope: Scope) -> bool:
     """Return whether a request has come through a proxy, or from the internet."""
     client = scope.get("client")
     is_from_internet = client is not None and _is_global(client[0])
-    return is_from_internet or _is_forwarded(Headers(scope=scope))
+    return is_from_internet or _is_forwarded(scope)
 
 
-def _is_forwarded(headers: Headers) -> bool:
-    return any(name.startswith(_PROXY_HEADERS) for name in headers)
+def _is_forwarded(scope: Scope) -> bool:
+    return any(name.startswith(_PROXY_HEADERS) for name in Headers(scope=scope))
 
 
 def _is_global(host: str) -> bool:
@@ -135,9 +121,9 @@ def _is_global(host: str) -> bool:
         return False
 
 
-def _has_local_host(headers: Headers, name: str) -> bool:
+def _has_local_host(scope: Scope, name: str) -> bool:
     try:
-        host = urlsplit(f"//{headers.get('host', '')}").hostname or ""
+        host = urlsplit(f"//{Headers(scope=scope).get('host', '')}").hostname or ""
     except ValueError:
         return False
     return host in ("localhost", name.lower()) or _is_loopback(host)

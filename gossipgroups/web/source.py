@@ -7,7 +7,6 @@ from collections.abc import Callable
 
 from gossipgroups.api.base import CoordinatorBase
 from gossipgroups.errors import InvalidValue, shortened
-from gossipgroups.runtime.handle import NodeHandle
 
 FindCoordinator = Callable[[], CoordinatorBase | None]
 
@@ -53,8 +52,3 @@ class Source:
     def shown(self) -> CoordinatorBase | None:
         """The coordinator, if it is in the cluster."""
         return self.coordinator if self.phase in ("running", "stopping") else None
-
-
-def handle_of(coordinator: CoordinatorBase) -> NodeHandle:
-    """Return the node handle, which gives uniform snapshot access for the trio and blocking APIs."""
-    return coordinator._handle

@@ -29,6 +29,7 @@ MAX_RETRIES = 2
 LOAD_QUERY_TIMEOUT = 0.5
 """Seconds. Every probe of a healthy worker asks this, and Kubernetes waits for only one second."""
 OMISSION_REASONS = ("no reply", "not joined", "no socket")
+_DROPPED = (ConnectionResetError, BrokenPipeError)
 
 
 @dataclass
@@ -47,10 +48,9 @@ class Workers:
     def __init__(self) -> None:
         self.has_seen_others: bool = False
         """Whether another process has ever held a socket through which a scrape may have come."""
-        self._strangers: set[Path] = set()
-        """The local sockets whose latest answer showed no worker. Their silence is no omission."""
-        self._workers: set[Path] = set()
-        """Those whose latest answer showed a worker. It stays one after its stop has closed its port."""
+        self._was_worker: dict[Path, bool] = {}
+        """Whether the latest answer on each local socket showed a worker. The silence of any other process is
+        no omission, and a worker stays one after its stop has closed its port."""
         self._has_warned = False
 
     def collect(self, handle: NodeHandle, address: LocalAddress | None) -> WorkersReport:
@@ -84,40 +84,31 @@ class Workers:
 
         @cache
         def may_be_worker(path: Path) -> bool:
-            return path in self._workers or not lacks_listener(pids[path], path, entrances.values())
+            return self._was_worker.get(path) or not lacks_listener(pids[path], path, entrances.values())
 
         command = {"show": "workers", "cluster": cluster, "listeners": list(entrances)}
         outcomes = query_each(pids, command, is_needed=may_be_worker)
         for _ in range(MAX_RETRIES):
-            dropped = [
-                path
-                for path, outcome in outcomes.items()
-                if isinstance(outcome, ConnectionResetError | BrokenPipeError)
-            ]
+            dropped = [path for path, outcome in outcomes.items() if isinstance(outcome, _DROPPED)]
             outcomes |= query_each(dropped, command, is_needed=may_be_worker)
         rows: list[Fields] = []
-        silent: set[Path] = set()
-        strangers, known_workers = self._strangers & outcomes.keys(), self._workers & outcomes.keys()
+        silent = 0
+        was_worker = {path: answer for path, answer in self._was_worker.items() if path in outcomes}
         for path, outcome in outcomes.items():
             if isinstance(outcome, FileNotFoundError | ConnectionRefusedError):
                 continue  # the process has exited
             if isinstance(outcome, OSError):
-                if path not in strangers and may_be_worker(path):
-                    silent.add(path)
+                if was_worker.get(path, True) and may_be_worker(path):
+                    silent += 1
                 continue
             answer = [] if isinstance(outcome, GossipError) else outcome  # an old release lacks the query
             self.has_seen_others |= bool(answer)
             # A process that holds only some of the sockets may be scraped through a port of its own.
             workers = [row for row in answer if row["holds_all"]]
             rows += workers
-            if workers:
-                known_workers.add(path)
-                strangers.discard(path)
-            else:
-                strangers.add(path)
-                known_workers.discard(path)
-        self._strangers, self._workers = strangers, known_workers
-        return rows, len(silent)
+            was_worker[path] = bool(workers)
+        self._was_worker = was_worker
+        return rows, silent
 
     def _count_hidden(self, handle: NodeHandle, rows: list[Fields]) -> int:
         """Count this host's unreported nodes. If this worker has no local socket, its siblings have none."""

@@ -9,7 +9,7 @@ from starlette.responses import PlainTextResponse
 
 import gossipgroups as gg
 from gossipgroups.web import make_app
-from gossipgroups.web.middleware import LoopbackClientsOnly
+from gossipgroups.web.middleware import loopback_clients_only
 from tests.support.commands import running
 from tests.support.waiting import LIMIT
 from tests.web.asgi import client_of
@@ -93,7 +93,7 @@ async def test_public_client_does_not_learn_why_the_process_is_not_ready():
     ],
 )
 async def test_only_direct_clients_on_loopback_are_admitted(client, headers, status):
-    transport = httpx.ASGITransport(LoopbackClientsOnly(PlainTextResponse(), "Web-1"), client=(client, 1))
+    transport = httpx.ASGITransport(loopback_clients_only(PlainTextResponse(), "Web-1"), client=(client, 1))
     async with httpx.AsyncClient(transport=transport) as http:
         assert (await http.get("http://localhost/", headers=headers)).status_code == status
 

@@ -18,7 +18,7 @@ from starlette.routing import Mount
 import gossipgroups as gg
 from gossipgroups.cli.commands import gossipgroups
 from gossipgroups.web import make_app
-from gossipgroups.web.middleware import LocalHostsOnly
+from gossipgroups.web.middleware import local_hosts_only
 from tests.support.commands import running
 from tests.support.waiting import LIMIT, eventually, wait_until
 from tests.web.asgi import Reader, client_of
@@ -73,7 +73,7 @@ def test_wildcards_serve_their_address_families_and_print_loopback(lab):
 
 
 async def test_only_local_host_headers_are_accepted(coordinator):
-    async with client_of(LocalHostsOnly(make_app(coordinator), "Web-1")) as client:
+    async with client_of(local_hosts_only(make_app(coordinator), "Web-1")) as client:
         for host in ("web-1:80", "LOCALHOST", "127.0.1.1:80", "[::1]:80"):
             assert (await client.get("/live", headers={"host": host})).status_code == 200, host
         for host in ("", "[", "192.0.2.1", "127.0.0.1.example.org", "localhost.example.org"):
