@@ -38,7 +38,8 @@ ATTEMPTS = 3
 MAX_EXCUSED = 3
 """Further attempts in place of those that the caller's own delay has spoilt."""
 MAX_GROWTH = 4
-"""Such an attempt may connect for at most this many times as long, because the delay may be over."""
+"""Such an attempt may connect for at most this many times as long, because the delay may be over. A caller
+whose loop takes 0.5 s a turn thus gives up on an unreachable member after about 15 s instead of 2 s."""
 GIL_WAITS = 8
 """About how often a thread needs the GIL during a TLS handshake."""
 SWITCHING_PROTOCOLS = 101
@@ -212,16 +213,17 @@ class Exchange:
             return False
         # A shortage must not move a key. A request that any member may serve is repeated, because the caller
         # may have an idle connection to another one.
-        if self._belongs_to_member and shortage is not None:
-            return False
-        if self._belongs_to_member and self._is_slow_handshake(error):
+        if self._belongs_to_member and (shortage is not None or self._is_slow_handshake(error)):
             return False
         self._last_error = error
         self._destination.tried.append(self.call.member)
-        has_attempts = len(self._destination.tried) < ATTEMPTS
-        if not self._is_unsent(error):
-            self._deadline = self._clock() + self._patience  # the reply may have been awaited for long
-            return has_attempts and self._is_safe_to_repeat(error)
+        if self._is_unsent(error):
+            return self._prepare_to_connect_again(error, shortage)
+        self._deadline = self._clock() + self._patience  # the reply may have been awaited for long
+        return len(self._destination.tried) < ATTEMPTS and self._is_safe_to_repeat(error)
+
+    def _prepare_to_connect_again(self, error: Exception, shortage: Shortage | None) -> bool:
+        """Learn from an attempt that was never sent. Return whether the request may have another."""
         is_timeout = isinstance(error, self.http.ConnectTimeout)
         if is_timeout and shortage is None:
             self._connect_timeout = min(2 * self._connect_timeout, self._patience)
@@ -232,7 +234,7 @@ class Exchange:
         is_silent = is_timeout or self.call.lost.done()
         if not is_silent or self.remaining <= 0:
             self._destination.refusing.add(self.call.member)
-        return has_attempts or self.remaining > 0
+        return len(self._destination.tried) < ATTEMPTS or self.remaining > 0
 
     # From the reply on.
 

@@ -7,11 +7,7 @@ from weakref import WeakKeyDictionary
 from gossipgroups.calling.caller.roster import Roster
 from gossipgroups.calling.caller.shortages import Shortage, ShortageLog
 from gossipgroups.calling.log import logger
-from gossipgroups.calling.rules.choice import (
-    Member,
-    Need,
-    Where,
-)
+from gossipgroups.calling.rules.choice import Member, Need, Where
 from gossipgroups.calling.rules.health import CANCELLED, CANCELLED_EARLY, Attempt, Failure
 from gossipgroups.process.futures import Future
 from gossipgroups.runtime.call_counts import Outcome

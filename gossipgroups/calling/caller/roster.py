@@ -42,6 +42,8 @@ from gossipgroups.runtime.calls import HasGone
 from gossipgroups.runtime.handle import NodeHandle
 from gossipgroups.runtime.loop_watchdog import is_blocked
 
+_Records = dict[str, MembershipRegister]
+
 _roster_numbers: WeakKeyDictionary[NodeHandle, Iterator[int]] = WeakKeyDictionary()
 """Numbers the rosters of each node, so that they get different seeds."""
 
@@ -198,9 +200,10 @@ class Roster:
         if snapshot.claims is not previous.claims:
             for known in self._members:
                 known.set_blocked(is_blocked(snapshot, known.node_id))
-        if view is old_view and not have_nodes_changed and not self._awaited:
-            return
-        old_records, records = dict(old_view or {}), dict(view or {})
+        if view is not old_view or have_nodes_changed or self._awaited:
+            self._update_members(dict(old_view or {}), dict(view or {}), have_nodes_changed)
+
+    def _update_members(self, old_records: _Records, records: _Records, have_nodes_changed: bool) -> None:
         by_name = {name: member for name, member in self._by_name.items() if name in records}
         for name, record in records.items():
             if have_nodes_changed or record is not old_records.get(name):

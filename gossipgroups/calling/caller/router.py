@@ -12,11 +12,7 @@ from gossipgroups.api.arguments import Name
 from gossipgroups.api.base import CoordinatorBase
 from gossipgroups.calling.caller.outcomes import Call, Outcomes
 from gossipgroups.calling.caller.roster import Roster
-from gossipgroups.calling.rules.choice import (
-    Member,
-    Need,
-    choose,
-)
+from gossipgroups.calling.rules.choice import Member, Need, choose
 from gossipgroups.calling.tls.keychain import Keychain
 from gossipgroups.process.futures import Future
 from gossipgroups.protocol.ids import Address

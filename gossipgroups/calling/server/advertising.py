@@ -1,7 +1,7 @@
 """Makes a server a member after its port opens, and ends the membership before the port closes."""
 
-from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import asynccontextmanager, contextmanager, suppress
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
 from copy import copy
 from typing import Any
 
@@ -171,16 +171,22 @@ async def advertised_with(
         await sleep(START_CHECK_INTERVAL)
     # Unlike `leave_group`, the end of a membership never removes another process that holds the id.
     membership = coordinator.membership(group, capabilities, member_id=member_id)
+    key, updaters = key_of(coordinator, group, member_id), coordinator._updaters
+    # The member exists before its join has converged, so that the program can already update it.
+    updaters.setdefault(key, update)  # a duplicate, whose join will be refused, must not displace the holder
     has_joined = False
     try:
-        # The member exists before its join has converged, so that the program can already update it.
-        with _taking_updates(update, coordinator, key_of(coordinator, group, member_id)):
-            async with membership:
-                has_joined = True
-                yield
+        async with membership:
+            has_joined = True
+            yield
     finally:
+        if updaters.get(key) is update:
+            del updaters[key]
         if has_joined:
-            _leave_if_rejoined(coordinator, group, member_id)
+            # A block may pause with `leave_group` and `join_group`, and that second join must end with it.
+            leave = Leave(*key_of(coordinator, group, member_id), own=True)
+            with suppress(GossipError):  # the coordinator may have stopped
+                latest_handle_of(coordinator).send(Operation(leave))
         if may_be_called():
             with shielded():
                 await wait_for_callers(coordinator, group)
@@ -211,34 +217,12 @@ def send_update(
     return latest_handle_of(coordinator).send(Operation(update))
 
 
-@contextmanager
-def _taking_updates(
-    update: Updater, coordinator: Coordinator | BlockingCoordinator, key: tuple[str, str]
-) -> Iterator[None]:
-    updaters = coordinator._updaters
-    updaters.setdefault(key, update)  # a duplicate, whose join will be refused, must not displace the holder
-    try:
-        yield
-    finally:
-        if updaters.get(key) is update:
-            del updaters[key]
-
-
 def key_of(
     coordinator: Coordinator | BlockingCoordinator, group: Name, member_id: Name | None
 ) -> tuple[str, str]:
     """Return the group and the id of a server's member, as the protocol names them."""
     member = coordinator.member_id if member_id is None else check_name("member id", member_id)
     return check_group(group), member
-
-
-def _leave_if_rejoined(
-    coordinator: Coordinator | BlockingCoordinator, group: Name, member_id: Name | None
-) -> None:
-    """A block may pause with `leave_group` and `join_group`, and that second join must end with it too."""
-    leave = Leave(*key_of(coordinator, group, member_id), own=True)
-    with suppress(GossipError):  # the coordinator may have stopped
-        latest_handle_of(coordinator).send(Operation(leave))
 
 
 async def wait_for_callers(coordinator: Coordinator | BlockingCoordinator, group: Name) -> None:

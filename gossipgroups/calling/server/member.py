@@ -117,7 +117,7 @@ class ServerMember:
             self.capabilities.pop(PORT if self.is_sealed else SEALED_PORT, None)
             self.capabilities[self._port_name] = port
             joined_with = dict(self.capabilities)
-            published = self._to_publish(joined_with, is_draining=False)
+            published = self._to_publish(joined_with)
         async with advertised_with(
             self._replace,
             self._coordinator,
@@ -183,7 +183,7 @@ class ServerMember:
         """Restore the member that a stop has ended. Raises the errors of a join."""
         group, member = key_of(self._coordinator, self._group, self._member_id)
         with self._lock:
-            capabilities = self._to_publish(self.capabilities, is_draining=self._is_draining)
+            capabilities = self._to_publish(self.capabilities)
             join = handle.send(Operation(Join(group, member, encode_capabilities(capabilities), create=True)))
         await wait_until_done(join.converged)
         holder = handle.snapshot.views.get(group, {}).get(member)
@@ -208,7 +208,7 @@ class ServerMember:
         if self._may_drain:
             self._check_room_for_drain(result)
         else:
-            encode_capabilities(self._to_publish(result, is_draining=self._is_draining))
+            encode_capabilities(self._to_publish(result))
         # A program may pass back all that it has read, including the port that the server chose.
         if port_name in changes and changes[port_name] != self.capabilities.get(port_name):
             self._given_port = parse_port(changes[port_name])
@@ -217,8 +217,9 @@ class ServerMember:
         self.capabilities.update(result)
 
     def _send(self) -> Operation:
-        capabilities = self._to_publish(self.capabilities, is_draining=self._is_draining)
-        return send_update(self._coordinator, self._group, capabilities, self._member_id)
+        return send_update(
+            self._coordinator, self._group, self._to_publish(self.capabilities), self._member_id
+        )
 
     def _publish(self) -> Request[None]:
         """Send the capabilities. That the member is gone is no error, because it can go at any moment."""
@@ -242,11 +243,11 @@ class ServerMember:
     def _check_room_for_drain(self, capabilities: dict[str, Any]) -> None:
         """Raise `LimitExceeded` unless a drain can be published, whichever port the server may yet get."""
         # A running server publishes even an invalid port as it is.
-        encode_capabilities(self._to_publish(capabilities, is_draining=True))
+        encode_capabilities(self._to_publish(capabilities | {DRAINING: True}))
         if port_of(capabilities) is None:
-            encode_capabilities(self._to_publish(capabilities | {PORT: MAX_PORT}, is_draining=True))
+            encode_capabilities(self._to_publish(capabilities | {PORT: MAX_PORT, DRAINING: True}))
 
-    def _to_publish(self, capabilities: dict[str, Any], *, is_draining: bool) -> dict[str, Any]:
+    def _to_publish(self, capabilities: dict[str, Any]) -> dict[str, Any]:
         """Return the capabilities as callers see them: with the port's right name, and the server's state."""
         published = {
             self._port_name if name in (PORT, SEALED_PORT) else name: value
@@ -254,7 +255,7 @@ class ServerMember:
         }
         if self.is_open_on_purpose:
             published[OPEN] = True
-        if is_draining:
+        if self._is_draining:
             published[DRAINING] = True
         if self._is_withdrawn:
             published.pop(self._port_name, None)
