@@ -74,10 +74,10 @@ class Clients[C]:
         So does one whose key is no longer in use, but its calls end two seconds after that key's removal.
 
     Shortages:
-        If the caller itself lacks a resource (docs/calling.md#shortages-on-the-callers-side), `Clients` tries
-        to connect four times a second. A call with a key waits for its owner's connection, up to
-        `find_timeout`, and any further attempt goes to the same member. An exception that matches `errors`
-        gets a note that names the shortage.
+        If the caller itself lacks descriptors, memory or ports, `Clients` tries to connect four times a
+        second. A call with a key waits for its owner's connection, up to `find_timeout`, and any further
+        attempt goes to the same member. An exception that matches `errors` gets a note that names the
+        shortage.
 
         A shortage is recognised by an `OSError` among the causes of the exception, as httpx and aiohttp
         provide. A bare `OSError`, or a message that only quotes one, as gRPC's does, may be the member's own.

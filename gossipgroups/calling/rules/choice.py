@@ -214,7 +214,8 @@ def _most_trusted(members: Sequence[Member], need: Need, now: float) -> Sequence
         fewest = min(map(need.tried.count, members), default=0)
         members = [member for member in members if need.tried.count(member) == fewest]
     members = [member for member in members if not member.is_suspected] or members
-    # A blocked member loses its keys too, like a busy one, because their calls would only wait.
+    # A blocked member loses its keys too, like a busy one, because their calls would only wait. The keys
+    # return afterwards. Open calls, and those that name the member or belong to its MCP session, do wait.
     members = [member for member in members if not member.is_blocked] or members
     avoided = find_avoided(members, now)
     if need.key is not None:

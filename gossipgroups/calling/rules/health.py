@@ -75,7 +75,8 @@ class Failure(NamedTuple):
 CANCELLED = Failure("the caller gave up before the reply", is_outage=False)
 """A caller with a time limit of its own cancels every call to a member that hangs."""
 CANCELLED_EARLY = Failure("the caller was busy, and gave up before the reply", is_outage=False)
-"""It moves no key. The member may be sound, and only lack the open connection that the others have."""
+"""It moves no key. The member may be sound, and only lack the open connection that the others have. Even
+a healthy member needs about 15 turns of the caller's loop to connect and reply."""
 
 
 @dataclass(eq=False, slots=True)

@@ -76,7 +76,8 @@ def finish_tls_closes(connections: Iterable[Any]) -> None:
 
     The event loop waits 30 s for their `close_notify`, which an idle connection pool never sends. At the end
     of the input it gives up, and closes the socket. That must wait until the client has all the data, because
-    anything that it sends afterwards causes a reset, which discards the rest.
+    anything that it sends afterwards causes a reset, which discards the rest. So a reply that its client does
+    not read can add 30 s to the stop, and a lost HTTP/2 client 105 s.
     """
     for connection in filter(is_closing, connections):
         if is_websocket(connection):

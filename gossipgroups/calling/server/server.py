@@ -436,7 +436,8 @@ class Server(uvicorn.Server):
             raise InvalidValue(
                 f"cannot serve group {self._group!r} with the certificate in uvicorn.Config, because clients "
                 "without the cluster's key would get in; remove the certificate to use the cluster's own "
-                "TLS, require client certificates with ssl_cert_reqs, or call server.admit_anyone()"
+                "TLS, require client certificates with ssl_cert_reqs, or call server.admit_anyone(). "
+                "With a certificate, callers need https URLs, or they send their requests in clear text"
             )
         self._follows_encryption = encryption is not Encryption.REQUIRED
         self._server_member.set_sealed(encryption >= Encryption.IN_USE)

@@ -2,6 +2,8 @@
 
 uvicorn's own handling would stop them one after another, and then end the program before its cleanup.
 sse-starlette also watches uvicorn's handler, and would end every event stream at the signal.
+
+Beside a plain `uvicorn.Server`, whichever started later stops first: that server, or the `Server`s.
 """
 
 import asyncio

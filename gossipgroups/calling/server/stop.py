@@ -171,7 +171,11 @@ class Stop:
             self._abort_closing(subscriptions)
 
     async def _abort_stalled(self, streams: list[Stream]) -> None:
-        """Give up on the event streams of frozen or lost clients, which would use up the limit for work."""
+        """Give up on the event streams of frozen or lost clients, which would use up the limit for work.
+
+        With HTTP/2, a subscription that has ended but is unread counts as a reply, and a client that has
+        stopped reading a reply delays the exit until that limit.
+        """
         patience = max(MIN_STALL, self._short_limit)
         while True:
             for stream in streams:
