@@ -4,7 +4,7 @@ Each worker keeps series of its own. A sum would fall whenever a worker exits, w
 restart. No statistics are stored between scrapes, so a worker's series end with it.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path
@@ -29,7 +29,6 @@ MAX_RETRIES = 2
 LOAD_QUERY_TIMEOUT = 0.5
 """Seconds. Every probe of a healthy worker asks this, and Kubernetes waits for only one second."""
 OMISSION_REASONS = ("no reply", "not joined", "no socket")
-_DROPPED = (ConnectionResetError, BrokenPipeError)
 
 
 @dataclass
@@ -87,10 +86,7 @@ class Workers:
             return self._was_worker.get(path) or not lacks_listener(pids[path], path, entrances.values())
 
         command = {"show": "workers", "cluster": cluster, "listeners": list(entrances)}
-        outcomes = query_each(pids, command, is_needed=may_be_worker)
-        for _ in range(MAX_RETRIES):
-            dropped = [path for path, outcome in outcomes.items() if isinstance(outcome, _DROPPED)]
-            outcomes |= query_each(dropped, command, is_needed=may_be_worker)
+        outcomes = _query_with_retries(pids, command, may_be_worker)
         rows: list[Fields] = []
         silent = 0
         was_worker = {path: answer for path, answer in self._was_worker.items() if path in outcomes}
@@ -129,6 +125,20 @@ class Workers:
                 "temporary directory"
             )
         return hidden
+
+
+def _query_with_retries(
+    paths: Collection[Path], command: Fields, is_needed: Callable[[Path], bool]
+) -> Mapping[Path, Any]:
+    outcomes = query_each(paths, command, is_needed=is_needed)
+    for _ in range(MAX_RETRIES):
+        dropped = [
+            path
+            for path, outcome in outcomes.items()
+            if isinstance(outcome, ConnectionResetError | BrokenPipeError)
+        ]
+        outcomes |= query_each(dropped, command, is_needed=is_needed)
+    return outcomes
 
 
 def is_any_other(

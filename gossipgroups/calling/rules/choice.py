@@ -217,11 +217,15 @@ def _most_trusted(members: Sequence[Member], need: Need, now: float) -> Sequence
     # A blocked member loses its keys too, like a busy one, because their calls would only wait. The keys
     # return afterwards. Open calls, and those that name the member or belong to its MCP session, do wait.
     members = [member for member in members if not member.is_blocked] or members
+    return _without_avoided(members, need, now) or members
+
+
+def _without_avoided(members: Sequence[Member], need: Need, now: float) -> list[Member]:
     avoided = find_avoided(members, now)
     if need.key is not None:
         # A conversation's state is on its owner, so errors that a request may have caused do not move it.
         avoided = {member for member in avoided if member.health.is_down}
-    return [member for member in members if member not in avoided] or members
+    return [member for member in members if member not in avoided]
 
 
 def is_trusted(member: Member, members: Sequence[Member], need: Need, now: float) -> bool:
