@@ -474,7 +474,10 @@ class Exchange:
 
     def _advice_on_seal(self, sealed: SealedAttempt, error: BaseException) -> str | None:
         if self._has_refused_reply:
-            return f"the request was sent unprotected, and its reply is discarded; {UNFIT_TRANSPORT}"
+            return (
+                "the request was sent unprotected, so treat its credentials as exposed. Its reply is "
+                f"discarded; {UNFIT_TRANSPORT}"
+            )
         if self._has_sent or not isinstance(error, self.http.ConnectError | self.http.ConnectTimeout):
             return None
         if not sealed.is_direct:

@@ -186,7 +186,8 @@ def _revocable(base: Any) -> Any:
 
     def check(connection: Any) -> None:
         if has_revoked_key(connection):
-            raise ssl.SSLError(ssl.SSL_ERROR_SSL, "the key of this connection has been removed")
+            advice = "to let calls finish, wait longer after 'keys use'"
+            raise ssl.SSLError(ssl.SSL_ERROR_SSL, f"the key of this connection has been removed; {advice}")
 
     class Revocable(base):  # type: ignore[misc]
         def read(self, *arguments: Any, **options: Any) -> Any:
