@@ -72,17 +72,13 @@ class Health:
 
 def _count_keys(occupied: Mapping[int, KeyStates]) -> Report:
     failing = {shard: states.failing for shard, states in occupied.items() if states.failing}
-    failing_keys = sum(map(len, failing.values()))
-    ended_keys = sum(len(states.ended) for states in occupied.values())
+    ended = {shard: states.ended for shard, states in occupied.items() if states.ended}
+    failing_keys, ended_keys = sum(map(len, failing.values())), sum(map(len, ended.values()))
     listed_keys = sum(len(states.listed) for states in occupied.values())
-    examples = next(
-        filter(None, chain(failing.values(), (states.ended for states in occupied.values()))), None
-    )
-    example = min(examples.copy(), default=b"") if examples else b""  # other threads change the set
+    examples = next(chain(failing.values(), ended.values()), set[bytes]())
+    example = min(examples.copy(), default=b"")  # other threads change the set
     return Report(
-        ended=bitmap_of(
-            shard for shard, states in occupied.items() if len(states.ended) >= len(states.listed)
-        ),
+        ended=bitmap_of(shard for shard, names in ended.items() if len(names) >= len(occupied[shard].listed)),
         failing=bitmap_of(failing),
         running_keys=max(0, listed_keys - failing_keys - ended_keys),
         failing_keys=failing_keys,

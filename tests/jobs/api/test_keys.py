@@ -6,6 +6,7 @@ from functools import partial
 from itertools import pairwise
 from random import Random
 from uuid import UUID
+from zlib import crc32
 
 import pytest
 import trio
@@ -13,6 +14,7 @@ import trio
 import gossipgroups as gg
 from gossipgroups.jobs.api import key_set
 from gossipgroups.jobs.runtime.job_log import WARN_INTERVAL
+from gossipgroups.ownership import encode_key
 from tests.jobs.api.simulated_cluster import HOSTS, SLOW, warnings_in
 
 
@@ -53,6 +55,40 @@ def test_replacement_hashes_only_the_keys_that_are_new(monkeypatch):
         assert sorted(hashed) == sorted(new - old)
         assert sorted(keys) == sorted(new) == [key for key in range(20) if key in keys]
         old = new
+
+
+@pytest.mark.parametrize("convert", [int, str, lambda number: UUID(int=number)])
+def test_replacement_encodes_only_the_keys_that_differ(monkeypatch, convert):
+    keys, encoded = gg.KeySet(map(convert, range(1000))), []
+    monkeypatch.setattr(key_set, "encode_key", lambda key: encoded.append(key) or encode_key(key))
+    keys.replace(map(convert, range(1, 1001)))
+    assert sorted(encoded) == [convert(0), convert(1000)]
+
+
+def test_replacement_keeps_the_entry_of_a_key_whose_type_changes():
+    class Text(str):
+        __slots__ = ()
+        __hash__ = None
+
+    def read_entries():
+        return {name: entry for shard in keys._contents.shards for name, entry in shard.items()}
+
+    keys, random = gg.KeySet(count=4), Random(1)
+    for _ in range(300):
+        types = random.sample([int, str, b"%d".__mod__, Text], random.randint(1, 2))
+        new = [random.choice(types)(random.randrange(8)) for _ in range(random.randrange(10))]
+        before = read_entries()
+        keys.replace(new)
+        after = read_entries()
+        assert after.keys() == set(map(encode_key, new))
+        assert all(after[name] is before[name] for name in after.keys() & before.keys())
+        assert keys._contents.summary == (len(after), sum(map(crc32, after)) % 2**32, True)
+
+
+@pytest.mark.parametrize("impostor", [True, 1.0, memoryview(b"a")])
+def test_value_that_only_equals_a_present_key_is_rejected(impostor):
+    with pytest.raises(gg.InvalidValue, match="must be text, bytes, an int or a UUID"):
+        gg.KeySet([1, b"a"]).replace([impostor])
 
 
 @pytest.mark.parametrize(
