@@ -2,9 +2,11 @@
 
 import asyncio
 import time
+from collections import Counter
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from functools import partial
+from itertools import count
 from types import SimpleNamespace
 from zoneinfo import ZoneInfo
 
@@ -15,6 +17,8 @@ import trio.lowlevel
 import gossipgroups as gg
 from gossipgroups.cli.check.jobs import diagnose_work
 from gossipgroups.jobs.rows import job_rows
+from gossipgroups.jobs.runtime.local_job import LocalJob
+from gossipgroups.jobs.runtime.table import JobTable
 from gossipgroups.jobs.text import summarise
 from gossipgroups.testing import SimulatedNetwork
 from gossipgroups.testing.clocks import WALL_TIME_AT_ZERO
@@ -55,6 +59,49 @@ def ticks(runs):
 def listing(cluster, host):
     _, (row,) = job_rows(cluster.coordinators[host]._handle.snapshot)
     return summarise(row)
+
+
+@pytest.fixture
+def steps(monkeypatch):
+    """The wall time that each step of any job was given."""
+    wall_times, step = [], LocalJob.step
+
+    def record_step(self, others, report_of, eligibility, now):
+        wall_times.append(eligibility.node.wall_time)
+        step(self, others, report_of, eligibility, now)
+
+    monkeypatch.setattr(LocalJob, "step", record_step)
+    return wall_times
+
+
+async def test_tick_steps_its_job_only_for_news(cluster, autojump_clock, steps):
+    reports = Reports(cluster, 10, seconds=0.1)
+    await reports.start()
+    await trio.sleep_until(15)
+    steps.clear()
+    await trio.sleep_until(25)
+    assert ticks(reports.done) == [10, 20]
+    # The owner's lead, start and end, and for each of its two writes, the convergence and two readers.
+    assert len(steps) == 3 + 2 * 3
+
+
+async def test_jobs_that_are_due_together_share_a_reading_of_the_clock(
+    cluster, autojump_clock, steps, monkeypatch
+):
+    async def call_all(coordinator):
+        call = partial(gg.run_every, coordinator, "g", 10, idle)
+        await cluster.gather(partial(call, key=key) for key in range(20))
+
+    readings, create = count(), JobTable.__init__
+
+    def create_with_moving_clock(self, handle, node_id, submit, wall_time):
+        create(self, handle, node_id, submit, lambda: wall_time() + 1e-6 * next(readings))
+
+    monkeypatch.setattr(JobTable, "__init__", create_with_moving_clock)
+    await cluster.start("a", call_all, seeds=["a"], wait=9)
+    steps.clear()
+    await trio.sleep_until(9.9)
+    assert max(Counter(steps).values()) == 20
 
 
 async def test_rollouts_neither_repeat_nor_skip_a_tick(cluster, autojump_clock, caplog):
