@@ -139,9 +139,10 @@ class Ticker:
         if self.is_telling:
             has_suspects = any(other.is_suspect for other in others)  # convergence does not wait for them
             is_told = not others or (own.converged >= self._told_version and not has_suspects)
-            self._tell_until = -inf if is_told or now >= self._tell_until else self._tell_until
-        if self.is_telling:
-            self.deadline = min(self.deadline, self._tell_until)
+            if is_told or now >= self._tell_until:
+                self._tell_until = -inf
+            else:
+                self.deadline = min(self.deadline, self._tell_until)
         self._publish(others, own, now)
 
     @property
