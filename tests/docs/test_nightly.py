@@ -20,7 +20,7 @@ from tests.support.manual import ROOT, blocks_of
 from tests.support.waiting import LIMIT, wait_until
 
 (PROGRAM,) = (
-    block.code for block in blocks_of(ROOT / "docs/internals/jobs.md") if "# nightly.py" in block.code
+    block.code for block in blocks_of(ROOT / "docs/jobs.md") if "# nightly.py" in block.code
 )
 HOSTS = ("alpha", "beta")
 IMPATIENT = gossipgroups.Config(doubt_timeout=0)
