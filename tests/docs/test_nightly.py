@@ -19,9 +19,7 @@ from tests.docs.terminal import terminal
 from tests.support.manual import ROOT, blocks_of
 from tests.support.waiting import LIMIT, wait_until
 
-(PROGRAM,) = (
-    block.code for block in blocks_of(ROOT / "docs/jobs.md") if "# nightly.py" in block.code
-)
+(PROGRAM,) = (block.code for block in blocks_of(ROOT / "docs/jobs.md") if "# nightly.py" in block.code)
 HOSTS = ("alpha", "beta")
 IMPATIENT = gossipgroups.Config(doubt_timeout=0)
 FIRST_RUN = datetime(2023, 11, 15, 3, tzinfo=UTC)
