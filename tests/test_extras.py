@@ -69,6 +69,12 @@ def test_other_public_names_need_no_extra() -> None:
     assert (result.returncode, result.stderr) == (0, "")
 
 
+@pytest.mark.long
+def test_client_without_uvicorn_can_inspect_its_package() -> None:
+    result = run_without(OPTIONAL, "import inspect, gossipgroups.calling as c; print(inspect.getmembers(c))")
+    assert "GroupTransport" in result.stdout, result.stderr
+
+
 def test_missing_module_of_the_library_blames_no_extra() -> None:
     with pytest.raises(ModuleNotFoundError, match=r"^No module named"), requiring_extra("a feature", "web"):
         __import__("gossipgroups.absent")
