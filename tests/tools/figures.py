@@ -22,7 +22,7 @@ DOCS = Path("docs")
 INDEX = DOCS / "results.md"
 OTHER_LIBRARIES = DOCS / "results" / "other-libraries.md"
 OUTPUT = Path("build/figures")
-FEATURES = ("start", "calls", "server", "simulation")
+FEATURES = ("start", "footprint", "calls", "server", "simulation")
 """The sections of `sims.interfaces` that the manual shows besides its summary."""
 
 _TABLE = r"(?P<table>(?P<header>^\|.*\n)(?:^\|.*\n)+)"

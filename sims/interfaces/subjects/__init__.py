@@ -21,6 +21,7 @@ SECTIONS = {
     "summary": Section("The main ratios", "what", ("kinship", "redis", "tooz"), _REDIS),
     "start": Section("The start of a process", "start", ("kinship", "redis", "tooz"), _REDIS),
     "idle": Section("An idle process", "idle process", ("kinship",)),
+    "footprint": Section("The footprint of a minimal program", "footprint", ("kinship",)),
     "reads": Section("Reads and owners", "read", ("kinship", "redis", "tooz"), _REDIS),
     "changes": Section("Joins, leaves and updates", "change", ("redis", "tooz"), _REDIS),
     "growth": Section("Many groups, streams and watches", "operation"),
