@@ -165,11 +165,7 @@ class Neighbours:
 
     def _repeat_query(self, zeroconf: Zeroconf) -> None:
         """Query for the service. The browser gives up after about 14 s, when the link may still be down."""
-        from zeroconf import (  # type: ignore[attr-defined]  # noqa: PLC0415
-            DNSOutgoing,
-            DNSQuestion,
-            current_time_millis,
-        )
+        from zeroconf import DNSOutgoing, DNSQuestion, current_time_millis  # type: ignore[attr-defined]  # noqa: PLC0415
 
         if monotonic() < self._query_at:
             return

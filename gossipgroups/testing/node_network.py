@@ -5,12 +5,7 @@
 
 import errno
 import ipaddress
-from collections.abc import (
-    Awaitable,
-    Callable,
-    Iterable,
-    Sequence,
-)
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 
 import trio
 

@@ -23,12 +23,7 @@ from gossipgroups.cli.check.findings import Cause, Finding, Level
 from gossipgroups.cli.check.isolation import diagnose_isolation
 from gossipgroups.cli.check.machine import Machine, diagnose_machine
 from gossipgroups.cli.check.questions import Probe, ProbeCodec, ProbeKind, Reply
-from gossipgroups.cli.check.running import (
-    NodeReport,
-    diagnose_advertised,
-    diagnose_running,
-    diagnose_silent,
-)
+from gossipgroups.cli.check.running import NodeReport, diagnose_advertised, diagnose_running, diagnose_silent
 from gossipgroups.cli.check.start import Startup, diagnose_missing_seeds, diagnose_start
 from gossipgroups.config import TARGET_DATAGRAM_BYTES, Config
 from gossipgroups.protocol.ids import Address, NodeId

@@ -7,9 +7,7 @@ from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.registers import NodeRegister
 from gossipgroups.protocol.status import Status
-from gossipgroups.protocol.swim.connections import (
-    Connections,
-)
+from gossipgroups.protocol.swim.connections import Connections
 from gossipgroups.protocol.swim.live import LiveSet
 from sims.engine import Process, Simulation, Watcher, address_of
 

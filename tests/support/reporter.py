@@ -1,9 +1,7 @@
 """A harness for the events that one node reports about a group."""
 
 from gossipgroups.config import Config
-from gossipgroups.events import (
-    Event,
-)
+from gossipgroups.events import Event
 from gossipgroups.protocol.convergence.reports import EventReporter
 from gossipgroups.protocol.registers import GroupRegister, Register
 from gossipgroups.protocol.state import State

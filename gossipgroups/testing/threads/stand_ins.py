@@ -24,12 +24,7 @@ import trio
 from gossipgroups.process.green_threads import Signal, new_signal
 from gossipgroups.process.stacks import package_of
 from gossipgroups.testing.threads import python_internals
-from gossipgroups.testing.threads.guards import (
-    REFUSED_FUNCTIONS,
-    REFUSED_METHODS,
-    refuse,
-    refuse_call,
-)
+from gossipgroups.testing.threads.guards import REFUSED_FUNCTIONS, REFUSED_METHODS, refuse, refuse_call
 from gossipgroups.testing.threads.program import ThreadedProgram, current_program
 from gossipgroups.testing.threads.turns import VirtualThread, here, outside, wait_until
 

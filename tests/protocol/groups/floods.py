@@ -4,9 +4,7 @@ from collections.abc import Iterable
 
 from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.registers import Register
-from tests.support.nodes import (
-    Wire,
-)
+from tests.support.nodes import Wire
 
 
 def flood(node: Node, incoming: Iterable[Register], wire: Wire) -> None:
