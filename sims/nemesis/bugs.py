@@ -192,8 +192,8 @@ _BUGS = [
         jobs.drains,
         "a member that drains stays a candidate",
         _LOCAL_JOB,
-        "is_candidate = is_eligible and self._drain is None",
-        "is_candidate = is_eligible",
+        "return _Role(drain_at=drain_at)",
+        "return _Role(is_candidate=True, drain_at=drain_at)",
         _under("drain"),
     ),
     Bug(
