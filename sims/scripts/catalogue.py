@@ -75,7 +75,7 @@ SCRIPTS = {
             "--nodes 4 --rounds 1 --drain 2 --window 5 --hold 2",
         ),
         "sims.interfaces": Script(
-            "each feature beside a baseline", 15 * MINUTE, 180, "--size small --rounds 1"
+            "each feature beside a baseline", 15 * MINUTE, 60, "summary --size small --rounds 1"
         ),
         "sims.calling": Script("failed calls, beside HAProxy", 10 * MINUTE, 60, "--rounds 1 --seconds 3"),
         "sims.hosted": Script(
