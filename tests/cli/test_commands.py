@@ -424,6 +424,7 @@ def test_second_signal_does_not_interrupt_graceful_leave(number: int) -> None:
         with running("node", "--json", "--member-id", "second", *seeds) as second:
             second.event("Started")
             first.popen.send_signal(signal.SIGSTOP)  # delays the leave
+            os.waitpid(first.popen.pid, os.WUNTRACED)  # until then, its gossip thread could still confirm it
             second.popen.send_signal(number)
             second.event("Stopping")
             status, rest, _ = second.stop(number)
