@@ -153,7 +153,7 @@ def test_only_changes_to_public_members_are_reported(tmp_path: Path) -> None:
         ("api/base.py", "def stats(self)", "def stats(self, since: float)"),
         ("protocol/node.py", "self.state: State", "self.tables: State"),
         ("protocol/node.py", "def tick(", "def advance("),
-        ("testing/network.py", "async def bind(", "async def open("),
+        ("testing/node_network.py", "async def bind(", "async def open("),
     ) == [
         "- `Config.__init__(fanout)`: *Parameter was removed*",
         "- `Config.fanout`: *Public object was removed*",

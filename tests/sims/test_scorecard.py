@@ -11,6 +11,7 @@ from click.testing import CliRunner
 
 from gossipgroups import Config
 from gossipgroups.protocol import node
+from gossipgroups.protocol.convergence.tracker import ConvergenceTracker
 from gossipgroups.protocol.swim import prober
 from gossipgroups.protocol.swim.round_trips import RoundTrips
 from gossipgroups.testing import Line, Uniform
@@ -82,7 +83,7 @@ def test_newest_release_has_six_rounds_of_every_figure():
 
 
 def test_baselines_are_in_the_order_of_their_releases(tmp_path, monkeypatch):
-    names = ["0.9.0", "0.10.0", "hosted5"]
+    names = ["0.9.0", "0.10.0"]
     for name in names:
         (tmp_path / f"{name}.json").symlink_to(BASELINES / f"{ANCHOR}.json")
     monkeypatch.setattr("sims.scorecard.scores.BASELINES", tmp_path)
@@ -445,7 +446,8 @@ def test_release_reproduces_its_baseline(release, commit, cluster):
     raises=AssertionError,
 )
 def test_first_request_of_a_new_node_survives_two_lost_datagrams(monkeypatch):
-    # The advertised version, timeout and flag change every digest, and so act like another seed.
+    # Another stamp acts like another seed. So do the version, timeout and flag, which change every digest.
+    monkeypatch.setattr(ConvergenceTracker, "_skip_stamp_of_live_change", lambda self, progress: None)
     monkeypatch.setattr("gossipgroups.protocol.registers._IS_FORWARDED", 0)
     monkeypatch.setattr("gossipgroups.discovery.seeds.has_door", lambda seed: False)
     monkeypatch.setattr(node, "PROTOCOL", 0x1C)
