@@ -425,9 +425,10 @@ async def call_when_readable(sock: socket.socket, function: Callable[[], object]
     The gossip loop calls it directly. A wait through trio would also wake trio's I/O thread, twice.
     """
     loop = current_loop.get()
-    while loop is None:
-        await trio.lowlevel.wait_readable(sock)
-        function()
+    if loop is None:  # the application's own trio run
+        while True:
+            await trio.lowlevel.wait_readable(sock)
+            function()
     errors: list[Exception] = []
     failed = trio.Event()
 
