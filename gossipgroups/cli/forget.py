@@ -54,8 +54,8 @@ async def forget(names: Sequence[str], connection: Connection, selector: str | N
     await _refuse_running_hosts(connection, hosts)
 
     exited = [node.node_id for node in chosen]
-    told = await run_survey(connection, peers, connection.join_timeout, exited, hosts)
-    if untold := [registers[node_id] for node_id in told.unfinished]:
+    announcement = await run_survey(connection, peers, connection.join_timeout, exited, hosts)
+    if untold := [registers[node_id] for node_id in announcement.unfinished]:
         raise GossipError(
             f"told {len(peers) - len(untold)} of {counted(len(peers), 'node')}, but not {_describe(untold)}, "
             "where jobs may go on waiting. Those do not answer this machine, or do not consider the nodes "
@@ -66,7 +66,7 @@ async def forget(names: Sequence[str], connection: Connection, selector: str | N
     for host in hosts:
         print(printable(f"forgot the seed {host}; if it no longer exists, remove it from the seeds too"))
     print(f"told {counted(len(peers), 'node')}")
-    _report_remaining_wait(told)
+    _report_remaining_wait(announcement)
     return 0
 
 
