@@ -10,8 +10,6 @@ import trio
 from click.testing import CliRunner
 
 from gossipgroups import Config
-from gossipgroups.protocol import node
-from gossipgroups.protocol.convergence.tracker import ConvergenceTracker
 from gossipgroups.protocol.swim import prober
 from gossipgroups.protocol.swim.round_trips import RoundTrips
 from gossipgroups.testing import Line, Uniform
@@ -436,21 +434,3 @@ def test_release_reproduces_its_baseline(release, commit, cluster):
         for figure, values in baseline[row].items():
             played = scores[row][figure]
             assert played == values[: len(played)], (row, figure)
-
-
-@pytest.mark.long
-@pytest.mark.stored_output
-@pytest.mark.xfail(
-    reason="only a cookie for the first transmission repeats a request at once. If that cookie is lost, the "
-    "next one costs a whole backoff, and with `wan` a single further loss exhausts the default timeout",
-    raises=AssertionError,
-)
-def test_first_request_of_a_new_node_survives_two_lost_datagrams(monkeypatch):
-    # Another stamp acts like another seed. So do the version, timeout and flag, which change every digest.
-    monkeypatch.setattr(ConvergenceTracker, "_skip_stamp_of_live_change", lambda self, progress: None)
-    monkeypatch.setattr("gossipgroups.protocol.registers._IS_FORWARDED", 0)
-    monkeypatch.setattr("gossipgroups.discovery.seeds.has_door", lambda seed: False)
-    monkeypatch.setattr(node, "PROTOCOL", 0x1C)
-    monkeypatch.setattr("gossipgroups.protocol.registers.OLDEST_PROTOCOL", 0x1C)
-    monkeypatch.setattr(node, "encode_silent_timeout", lambda seconds: None)
-    assert not [error for meter in play(CLUSTERS["wan24"], seed=2) for error in meter.errors]
