@@ -234,6 +234,26 @@ def test_dead_member_is_diagnosed_from_probe_results(
     assert (finding.level, finding.cause) == (level, cause)
 
 
+@pytest.mark.parametrize(
+    ("contact", "cause"),
+    [
+        ({"tcp": Tcp.REFUSED}, Cause.CLOSED),
+        ({"tcp": Tcp.ACCEPTED}, Cause.HANGS),
+        ({"tcp": Tcp.REFUSED, "replies": reply(ProbeKind.NO_KEYS)}, Cause.KEYS),
+        ({"tcp": Tcp.REFUSED, "unknown_key": "07fe"}, Cause.KEYS),
+    ],
+)
+def test_silent_member_has_exited_if_its_listener_refuses_connections(contact, cause):
+    [finding] = diagnose_lost("node 'm'", Contact(address=SEED, **contact), SETTINGS, had_listener=True)
+    assert finding.cause is cause
+
+
+@pytest.mark.parametrize(("port", "expected"), [(SEED.port, True), (SEED.port + 1, False), (0, False)])
+def test_refusal_counts_only_at_the_port_of_the_listener(port, expected):
+    node = running(row(NodeId(OTHER[:-2] + port.to_bytes(2))))
+    assert node.knows_listener(SEED) is expected
+
+
 def test_recovered_member_is_not_reported() -> None:
     assert not list(diagnose_lost("node 'm'", Contact(address=SEED, replies=reply()), SETTINGS))
 

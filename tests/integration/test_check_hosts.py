@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.namespaced_nodes import check
+from tests.integration.namespaced_nodes import check, wait_for_convergence
 from tests.support.hosts import PROGRAM, Host, Lab
 from tests.support.local_socket import wait_for_local_socket
 from tests.support.process import Process, spawned
@@ -262,6 +262,23 @@ def test_stopped_member_is_reported_until_it_resumes(lab: Lab) -> None:
     assert "did not respond within" in check(other, *SEED)["hangs"]
     os.killpg(group, signal.SIGCONT)
     wait_until(lambda: not found(), found)
+
+
+@pytest.mark.extended
+def test_killed_member_is_reported_as_exited_although_its_host_sends_no_icmp(lab, keys):
+    """Linux limits the rate of those reports, so a host with several killed processes omits most."""
+    one, other = lab.hosts(2, "10.5.0.{}/24")
+    options = ("--seeds", "10.5.0.1,10.5.0.2", "--keys", keys[0])
+    members = [start(lab, host, "--group", "g", *options) for host in (one, other)]
+    wait_for_convergence(members)
+    other.nft("add table inet t\nadd chain inet t out { type filter hook output priority 0; }")
+    other.nft("add rule inet t out icmp type destination-unreachable drop")
+    os.killpg(os.getpgid(members[1].popen.pid), signal.SIGKILL)
+    members[0].wait_for("NodeFailed")
+    assert "exited: its port is closed" in check(one, *options, level="note")["closed"]
+    wrong = check(one, *options)
+    assert "keys" not in wrong
+    assert wrong["hangs"].startswith("seed 10.5.0.2")
 
 
 @pytest.mark.extended

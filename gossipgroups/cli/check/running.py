@@ -13,8 +13,9 @@ from typing import Any
 from gossipgroups.cli.check.contacts import Contact, DeliveryError
 from gossipgroups.cli.check.findings import Cause, Finding, error, good, note
 from gossipgroups.cli.check.questions import ProbeKind
-from gossipgroups.protocol.ids import Address
+from gossipgroups.protocol.ids import Address, NodeId
 from gossipgroups.protocol.keys import PLAIN
+from gossipgroups.protocol.registers import listener_port_of
 from gossipgroups.runtime.logs.flapping import ADVICE as FLAPPING_ADVICE
 
 MAX_DROP_AGE = 600.0
@@ -62,14 +63,20 @@ class NodeReport:
         """The node's key ids."""
         return next((tuple(row["key_ids"]) for row in self.nodes if row["node_id"] == self.node_id), ())
 
-    def knows(self, address: Address, key_ids: Collection[str] = ()) -> bool:
+    def knows(self, address: Address, key_ids: Collection[str] = (), *, any_port: bool = False) -> bool:
         """Return whether a live or failed node at this address is known to have one of these keys."""
         keys = set(key_ids or [PLAIN.id])
         return any(
             row["status"] != "left" and not keys.isdisjoint(row["key_ids"] or [PLAIN.id])
             for row in self.nodes
             if row["address"] == str(address)
+            or (any_port and read_address(row["address"]).host == address.host)
         )
+
+    def knows_listener(self, address: Address) -> bool:
+        """Return whether the nodes at this address listened for TCP on the same port number."""
+        rows = [row for row in self.nodes if row["address"] == str(address)]
+        return {listener_port_of(NodeId(bytes.fromhex(row["node_id"]))) for row in rows} == {address.port}
 
     def seen_within(self, address: str, seconds: float) -> bool:
         """Return whether a live node at this address was seen within the last `seconds`."""
