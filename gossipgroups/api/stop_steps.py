@@ -155,6 +155,8 @@ class Stopper(ABC):
         if self._is_over(stop):
             self._forget(stop)
             return
+        if stop.is_postponed and not stop.unwinding.done():
+            self._report_interruption(stop.patience)
         remaining = stop.patience
         while remaining > 0 and not stop.unwinding.done():
             self._interrupt(stop)
@@ -179,6 +181,14 @@ class Stopper(ABC):
             while not cleaned_up.done() and cleaned_up in self.blocking_calls.copy().values():
                 yield cleaned_up, WAKE_INTERVAL
             yield cleaned_up, stop.patience
+
+    def _report_interruption(self, seconds: float) -> None:
+        # The interruption itself prints nothing, and may cut short a cleanup that has begun.
+        logger.warning(
+            "the program still runs %(seconds)g s after a signal ended its jobs, and is interrupted; let it "
+            "end sooner, raise drain_timeout, or install a handler of your own before the start",
+            seconds=seconds,
+        )
 
     def _report_overrun(self, seconds: float) -> None:
         logger.warning(

@@ -481,6 +481,25 @@ def test_program_goes_on_after_a_server(start, leaves, server):
     assert leaves.get(timeout=LIMIT) == "left"
 
 
+@pytest.mark.long
+def test_program_that_goes_on_for_too_long_is_interrupted_with_a_warning(start):
+    pytest.importorskip("uvicorn")
+    program = """
+        import asyncio, uvicorn
+        from gossipgroups.calling import Server
+        async def main():
+            async with new(options="&drain_timeout=0.2") as coordinator:
+                config = uvicorn.Config(print, port=0, lifespan="off", log_level="critical")
+                asyncio.get_running_loop().call_soon(say, "running")
+                await Server(config, coordinator, "g").serve()
+                await asyncio.sleep(1000)
+        asyncio.run(main())
+    """
+    status, _, errors = start(program).stop()
+    assert status == KILLED
+    assert "still runs 1 s after a signal ended its jobs, and is interrupted" in errors
+
+
 @pytest.mark.usefixtures("_default_action")
 class TestHandler:
     def test_lasts_from_the_first_block_to_the_last(self):
