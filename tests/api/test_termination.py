@@ -133,7 +133,8 @@ say("went on")
 
 @pytest.fixture
 def seed():
-    with gg.get_coordinator("gossip://?preset=local", "seed", seeds=()) as coordinator:
+    # The preset would evict a program without TCP whenever a busy machine delays it for half a second.
+    with gg.get_coordinator("gossip://?preset=local&silent_timeout=20", "seed", seeds=()) as coordinator:
         coordinator.create_group("g").get(LIMIT)
         yield coordinator
 
