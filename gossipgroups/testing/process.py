@@ -221,9 +221,10 @@ class Process:
         return None if self._is_clean_exit(error) else error
 
     def _is_clean_exit(self, error: BaseException) -> bool:
-        if self._stopper.has_begun and isinstance(error, asyncio.CancelledError):
+        was_stopped = self._was_stopped or self._stopper.has_begun
+        if was_stopped and isinstance(error, asyncio.CancelledError):  # a handler cancelled the main task
             return True
-        return is_clean_exit(error, was_stopped=self._was_stopped or self._stopper.has_begun)
+        return is_clean_exit(error, was_stopped=was_stopped)
 
     def _exit(self) -> None:
         self._has_exited = True

@@ -10,6 +10,7 @@ import anyio
 import pytest
 import trio
 
+from gossipgroups import get_coordinator
 from gossipgroups.process.logs import report_error
 from gossipgroups.testing import Busy, Crash, Pause, Resume, Schedule, SimulatedNetwork, Start, Stop, Wait
 from tests.testing.programs import GROUP, LIBRARIES
@@ -229,6 +230,20 @@ def test_stopped_program_may_exit_with_the_status_of_its_signal(backend):
     play(lambda host: program(130), backend=backend)
     with pytest.raises(SystemExit, match="137"):
         play(lambda host: program(137), backend=backend)
+
+
+def test_handler_may_end_the_program_by_cancelling_its_main_task():
+    async def program(cancels_itself):
+        task, loop = asyncio.current_task(), asyncio.get_running_loop()
+        loop.add_signal_handler(signal.SIGTERM, task.cancel)
+        if cancels_itself:
+            loop.call_later(1, task.cancel)
+        async with get_coordinator():
+            await asyncio.Event().wait()
+
+    play(lambda host: program(cancels_itself=False), Stop("alpha"), backend="asyncio")
+    with pytest.raises(asyncio.CancelledError):
+        play(lambda host: program(cancels_itself=True), backend="asyncio")
 
 
 @pytest.mark.parametrize("cleanup", [0.01, 5])
