@@ -338,7 +338,7 @@ def test_strict_icmp_rate_limit_is_noted(lab: Lab) -> None:
 def test_packet_loss_is_measured(lab: Lab, rule: str, loss: str) -> None:
     one, other = two_hosts(lab)
     one.nft("add table inet t\nadd chain inet t in { type filter hook input priority 0; }")
-    one.nft(f"add rule inet t in meta l4proto udp {rule} drop")
+    one.nft(f"add rule inet t in udp dport 7946 {rule} drop")  # the probes of the door would use up the quota
     assert loss in check(other, *SEED)["loss"]
 
 
@@ -352,4 +352,5 @@ def test_peer_that_only_udp_reaches_is_named(lab: Lab) -> None:
     start(lab, peer, "--member-id", "peer", *options)
     assert "the 1 process(es)" in check(seed, "--seeds", "10.5.0.12", level="ok")["tcp"]
     peer.nft("insert rule inet t in meta l4proto tcp drop")
-    assert "'peer (10.5.0.12:7000)', but TCP from this machine times out" in check(seed, level="note")["tcp"]
+    note = check(seed, level="note")["tcp"]
+    assert "'peer (TCP 10.5.0.12:7000)', but TCP from this machine times out" in note
