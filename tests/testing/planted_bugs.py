@@ -259,7 +259,7 @@ def daemon_writer(schedule, buggy):
                     time.sleep(1)  # until the next order arrives
                     unwritten.append(order := f"order-{next(orders)}")
                     backlog.put(order)
-            except KeyboardInterrupt:
+            finally:
                 if not buggy:
                     backlog.join()
 
