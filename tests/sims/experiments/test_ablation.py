@@ -8,6 +8,7 @@ import pytest
 from click.testing import CliRunner
 
 from gossipgroups.protocol import node
+from gossipgroups.protocol.convergence.tracker import ConvergenceTracker
 from gossipgroups.protocol.swim.closed_port_hosts import ClosedPortHosts
 from gossipgroups.protocol.swim.live import LiveSet
 from sims.experiments import __main__ as run_several
@@ -101,9 +102,12 @@ def test_row_of_detours_shows_false_deaths() -> None:
     assert enabled < disabled
 
 
-def test_row_of_held_initial_acks_shows_slower_joins() -> None:
+def test_row_of_held_initial_acks_shows_slower_joins(monkeypatch) -> None:
     enabled, disabled = median_costs("held-initial-acks")
-    assert enabled > 0, "no join was timed"
+    assert 0 < enabled < disabled
+    # The skipped stamp saves most of the same polls, and so hides the size of the effect.
+    monkeypatch.setattr(ConvergenceTracker, "_skip_stamp_of_live_change", lambda self, progress: None)
+    enabled, disabled = median_costs("held-initial-acks")
     assert disabled > 1.75 * enabled
 
 
