@@ -15,7 +15,7 @@ from gossipgroups.jobs.rules.claimant import Claimant
 from gossipgroups.jobs.rules.majority import MajorityClaimant
 from gossipgroups.jobs.runtime.table import JobTable
 from gossipgroups.protocol.quorum.founding import Founding
-from gossipgroups.testing import BadLines, Crash, Partition, Pause, Resume, Schedule, Start, Stop, Wait
+from gossipgroups.testing import BadLines, Crash, Heal, Partition, Pause, Resume, Schedule, Start, Stop, Wait
 from gossipgroups.testing.strategies import PATIENT
 from tests.jobs.rules.guarantees import CLEANUP, cases, check_handover, check_majority, check_no_overlap
 from tests.jobs.rules.mutation import mutate
@@ -70,6 +70,8 @@ SHARDS = Workload(shards=7)
 VOTED = Workload(shards=3, majority=Majority(of=3, cleanup=CLEANUP))
 ISOLATE = [Wait(5), Partition(frozenset("a"))]
 # Each rule has a mutation that removes it, and the check, workload and steps that notice.
+RESTART_THAT_MISSES_A_PING = [Stop("a"), Wait(3), Partition({"a"}), Start("a"), Wait(1.2), Heal(), Wait(8)]
+"""Otherwise the members find the seed while its new call still waits for theirs."""
 RULES = {
     "wait for convergence": (
         (Claimant._recorded, "<= local.converged", "< inf"),
@@ -89,7 +91,7 @@ RULES = {
     ),
     "sole seed waits to be found": (
         (Founding.begin_again, "False, -inf", "True, inf"),
-        (check_no_overlap, Workload(shards=7, has_one_seed=True), [Stop("a"), Start("a"), Wait(8)]),
+        (check_no_overlap, Workload(shards=7, has_one_seed=True), RESTART_THAT_MISSES_A_PING),
     ),
     "hand over the surplus": (
         (Claimant.step, "must_stop | unwanted", "must_stop"),

@@ -47,7 +47,10 @@ CASES = {
         PAIR, hosts="abA", steps=(Split(("a",)), Wait(5), *restart("aA"), Wait(35)), special=unbound("ab")
     ),
     "two hosts restart as the third is cut off": replace(
-        TRIO, steps=(Split(("c",)), *restart("ab"), Wait(35)), special=unbound("abc")
+        # An exit at the instant of a cut counts as seen, which would excuse the overlap.
+        TRIO,
+        steps=(Split(("c",)), Wait(0.1), *restart("ab"), Wait(35)),
+        special=unbound("abc"),
     ),
     "a daemon and its worker restart while the owner is busy": replace(
         PAIR,
@@ -100,7 +103,7 @@ BUGS = {
     "a tie hands nothing over": (
         "rollout in a tie",
         "idle (tie)",
-        Witness._publish,
+        Witness._update_standing,
         " or is_settled_tie",
         "",
     ),
@@ -128,8 +131,8 @@ BUGS = {
     "an unfounded peer's word counts": (
         "cold start of one side of a tie",
         "overlap",
-        Inquiries.on_answer,
-        "if is_founded or answer.vouches_for:",
+        Inquiries._on_whole_list,
+        "if is_founded or vouches:",
         "if True:",
     ),
     "the wait for a silent minority is skipped": (
