@@ -29,7 +29,7 @@ from gossipgroups.config import TARGET_DATAGRAM_BYTES, Config
 from gossipgroups.protocol.ids import Address, NodeId
 from gossipgroups.protocol.keys import Key, KeyRing
 from gossipgroups.protocol.node import Node
-from gossipgroups.protocol.registers import NodeRegister
+from gossipgroups.protocol.registers import NodeRegister, make_node_id
 from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.versions import OLDEST_PROTOCOL
@@ -248,10 +248,13 @@ def test_silent_member_has_exited_if_its_listener_refuses_connections(contact, c
     assert finding.cause is cause
 
 
-@pytest.mark.parametrize(("port", "expected"), [(SEED.port, True), (SEED.port + 1, False), (0, False)])
-def test_refusal_counts_only_at_the_port_of_the_listener(port, expected):
-    node = running(row(NodeId(OTHER[:-2] + port.to_bytes(2))))
-    assert node.knows_listener(SEED) is expected
+@pytest.mark.parametrize(
+    ("port", "is_forwarded", "expected"),
+    [(SEED.port, False, True), (SEED.port, True, False), (SEED.port + 1, False, False), (0, False, False)],
+)
+def test_refusal_counts_only_at_the_listener_itself(port, is_forwarded, expected):
+    node_id = make_node_id(random.Random(0), 60.0, port, is_listener_marked=False, is_forwarded=is_forwarded)
+    assert running(row(node_id)).knows_listener(SEED) is expected
 
 
 def test_recovered_member_is_not_reported() -> None:

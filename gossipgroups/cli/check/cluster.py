@@ -52,12 +52,13 @@ def diagnose_lost(
 ) -> Iterator[Finding]:
     """Yield findings that explain why a member is dead or busy. See `diagnose_contact` for `is_known`.
 
-    `had_listener` is true if the member accepted TCP connections at the probed port.
+    `had_listener` is true if the member listened for TCP at the probed address.
     """
     # Linux reports only about one closed UDP port a second, but refuses every connection. For a process that
     # hangs, it would accept them.
+    is_listener_closed = had_listener and contact.tcp is Tcp.REFUSED
     is_silent = not (contact.replies or contact.unknown_key)
-    if contact.error is DeliveryError.CLOSED or (had_listener and is_silent and contact.tcp is Tcp.REFUSED):
+    if contact.error is DeliveryError.CLOSED or (is_listener_closed and is_silent):
         yield note(Cause.CLOSED, f"{name} exited: its port is closed")
     elif ProbeKind.ANY_CLUSTER in contact.replies and ProbeKind.OURS not in contact.replies:
         yield note(Cause.CLUSTER, f"{name} exited: a node of another cluster now uses its port")

@@ -15,7 +15,7 @@ from gossipgroups.cli.check.findings import Cause, Finding, error, good, note
 from gossipgroups.cli.check.questions import ProbeKind
 from gossipgroups.protocol.ids import Address, NodeId
 from gossipgroups.protocol.keys import PLAIN
-from gossipgroups.protocol.registers import listener_port_of
+from gossipgroups.protocol.registers import has_forwarded_flag, listener_port_of
 from gossipgroups.runtime.logs.flapping import ADVICE as FLAPPING_ADVICE
 
 MAX_DROP_AGE = 600.0
@@ -74,9 +74,13 @@ class NodeReport:
         )
 
     def knows_listener(self, address: Address) -> bool:
-        """Return whether the nodes at this address listened for TCP on the same port number."""
-        rows = [row for row in self.nodes if row["address"] == str(address)]
-        return {listener_port_of(NodeId(bytes.fromhex(row["node_id"]))) for row in rows} == {address.port}
+        """Return whether a TCP connection to this address would reach the listener of the nodes there."""
+        node_ids = [
+            NodeId(bytes.fromhex(row["node_id"])) for row in self.nodes if row["address"] == str(address)
+        ]
+        if any(map(has_forwarded_flag, node_ids)):  # the NAT may forward only UDP, and refuse TCP itself
+            return False
+        return set(map(listener_port_of, node_ids)) == {address.port}
 
     def seen_within(self, address: str, seconds: float) -> bool:
         """Return whether a live node at this address was seen within the last `seconds`."""
