@@ -69,9 +69,9 @@ def test_job_runs_again_once_the_lost_half_is_forgotten():
 SHARDS = Workload(shards=7)
 VOTED = Workload(shards=3, majority=Majority(of=3, cleanup=CLEANUP))
 ISOLATE = [Wait(5), Partition(frozenset("a"))]
-# Each rule has a mutation that removes it, and the check, workload and steps that notice.
 RESTART_THAT_MISSES_A_PING = [Stop("a"), Wait(3), Partition({"a"}), Start("a"), Wait(1.2), Heal(), Wait(8)]
 """Otherwise the members find the seed while its new call still waits for theirs."""
+# Each rule has a mutation that removes it, and the check, workload and steps that notice.
 RULES = {
     "wait for convergence": (
         (Claimant._recorded, "<= local.converged", "< inf"),
