@@ -212,7 +212,7 @@ def test_directories_equal_the_group(host, schedule, keepers, loads, moves):
     check_directories(host, schedule, keepers, loads, moves)
 
 
-@pytest.mark.long
+@pytest.mark.extended
 @pytest.mark.timeout(600 + 10 * LONG_FORM_EXAMPLES)
 @hosts()
 @settings(PATIENT, max_examples=LONG_FORM_EXAMPLES)
