@@ -7,6 +7,7 @@ import pytest
 
 from gossipgroups.jobs.rules.claimant import NodeConditions
 from gossipgroups.jobs.rules.job import Job
+from gossipgroups.protocol.quorum.standing import Standing
 from tests.jobs.rules.stepping import CANDIDATE, SHARDS, SINGLE, holding, peer, running, suspect
 
 
@@ -157,6 +158,26 @@ def test_suspicion_puts_only_an_idle_node_on_probation(job, is_new):
     claimant, local = holding(job, [peer(job, running=1)])
     claimant.step([peer(job, running=1, hold=4)], local._replace(node=NodeConditions(incarnation=1)), 5.0)
     assert claimant.claim.is_new == is_new
+
+
+@pytest.mark.parametrize(
+    ("job", "standing", "is_new"),
+    [
+        (SINGLE, Standing(may_start=False, holders={b"absent": None}), True),
+        (SINGLE, Standing(may_start=False), False),
+        (SINGLE, Standing(holders={b"absent": None}), False),
+        (SHARDS, Standing(may_start=False, holders={b"absent": None}), False),
+    ],
+    ids=["blocked", "misses nobody", "may start", "runs shards"],
+)
+def test_idle_node_is_on_probation_while_it_misses_workers_and_may_start_nothing(job, standing, is_new):
+    others = [peer(job, running=1)]
+    claimant, local = holding(job, others)
+    for now in (5.0, 100.0):
+        claimant.step(others, local._replace(node=NodeConditions(standing=standing)), now)
+        assert claimant.claim.is_new == is_new
+    claimant.step(others, local, 101.0)
+    assert not claimant.claim.is_new
 
 
 def test_suspicion_restarts_a_probation_even_if_the_node_runs_shards():
