@@ -12,6 +12,7 @@ from weakref import WeakSet
 import trio
 
 from gossipgroups.api.stop_steps import Holder
+from gossipgroups.process.green_threads import hub_of_green_thread
 
 Unwind = Callable[[], BaseException]
 """Notes the interruption, and returns its exception."""
@@ -25,6 +26,9 @@ def call_safely(function: Callable[[], object]) -> None:
         loop.call_soon_threadsafe(function)
     elif trio.lowlevel.in_trio_run():
         trio.lowlevel.current_trio_token().run_sync_soon(function)
+    elif (hub := hub_of_green_thread()) is not None:
+        # An exit would end only this thread. From a bare greenlet, the hub passes it to the main one.
+        hub.spawn(function)
     else:
         function()
 

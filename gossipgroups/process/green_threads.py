@@ -254,6 +254,13 @@ def _waiting_hub() -> Hub | None:
     return None if current is getattr(hub.scheduler, "greenlet", hub.scheduler) else hub
 
 
+def hub_of_green_thread() -> Hub | None:
+    """Return the caller's hub, unless the caller is that hub, a main greenlet or a native thread."""
+    if patcher() is None or sys.modules["greenlet"].getcurrent().parent is None:
+        return None
+    return _waiting_hub()
+
+
 def new_signal() -> Signal:
     """Return a function that any thread may call once, and one that waits for that call or a timeout.
 

@@ -26,6 +26,31 @@ def test_job_cleans_up_before_the_signal_ends_the_process(run, patch):
     assert run(patch, program).stdout == "cleaned up\n-15\n"
 
 
+@pytest.mark.parametrize("start", ["threading.Thread(target=compute, daemon=True).start()", "spawn(compute)"])
+@pytest.mark.parametrize("patch", PATCHES)
+def test_main_thread_is_interrupted_whichever_green_thread_runs_the_handler(run, patch, start):
+    program = f"""
+        import signal, subprocess
+
+        def compute():
+            while True:
+                block_hub(0.05)
+                sleep(0.0001)
+
+        if sys.argv[1:]:
+            with gg.get_coordinator(URL, "a"):
+                {start}
+                try:
+                    os.kill(os.getpid(), signal.SIGTERM)
+                    sleep(60)
+                finally:
+                    print("cleaned up")
+        else:
+            print(subprocess.call([sys.executable, __file__, "worker"]))
+    """
+    assert run(patch, program).stdout == "cleaned up\n-15\n"
+
+
 @pytest.mark.parametrize("is_earlier", [True, False])
 def test_handler_that_gevent_installs_in_c_is_not_replaced(run, is_earlier):
     program = f"""
