@@ -77,10 +77,9 @@ def _lateness(trial: Trial) -> Reading:
             run.is_complete and 0 <= (run.tick or 0) - tick <= MAX_SKEW / 1000 + period for run in begun
         )
         is_served = has_run or not begun or any(now < run.ended for run in begun)
-        is_excused = (
-            _spans(trial, now - TAKEOVER_TIME, now, *SILENCES)
-            or _far_clocks(trial, now - period, now)  # the tick that replaces a discarded one is not run
-        )
+        # A tick from the future is discarded when its run has ended. The one that replaces it is not run.
+        has_discarded = _far_clocks(trial, now - trial.case.run_time - period, now)
+        is_excused = has_discarded or _spans(trial, now - TAKEOVER_TIME, now, *SILENCES)
         waited = 0 if is_served or is_excused else waited + SAMPLING
         if waited > worst.value:
             worst = worst._replace(value=waited, detail=f"the tick {tick:.0f} at {now:.1f} s")
