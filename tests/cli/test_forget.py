@@ -184,7 +184,8 @@ def test_check_reports_an_older_node_without_a_seed_that_it_could_find(version, 
 @pytest.mark.extended
 async def test_a_survey_reads_and_forgets_more_nodes_than_a_datagram_holds(autojump_clock):
     lost = [f"b{number}" for number in range(MAX_EXITED + 3)]
-    async with fleet("a", *lost) as (network, nodes):
+    # With slower probes, the first of them can lose their votes before the last are suspected.
+    async with fleet("a", *lost, awareness_limit=0) as (network, nodes):
         node = nodes["a"].node
 
         async def ask(exited=()):
