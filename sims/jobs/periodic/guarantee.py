@@ -78,7 +78,9 @@ def _lateness(trial: Trial) -> Reading:
         )
         is_served = has_run or not begun or any(now < run.ended for run in begun)
         # A tick from the future is discarded when its run has ended. The one that replaces it is not run.
-        has_discarded = _far_clocks(trial, now - trial.case.run_time - period, now)
+        has_discarded = _far_clocks(trial, now - period, now) or any(
+            now - period <= run.ended <= now and (run.tick or 0) - tick > MAX_SKEW / 1000 for run in begun
+        )
         is_excused = has_discarded or _spans(trial, now - TAKEOVER_TIME, now, *SILENCES)
         waited = 0 if is_served or is_excused else waited + SAMPLING
         if waited > worst.value:
