@@ -30,6 +30,7 @@ HISTORIES = {
     "0.10.0": (11, 33),
     "0.11.0": (12, 51),
     "0.12.0": (16, 64),
+    "0.13.0": (25, 106),
 }
 """The number of faults and of seconds in each."""
 FIRST_RELEASES = {"examples": "0.2.0", "scenarios": "0.3.0", "scores": "0.6.0"}

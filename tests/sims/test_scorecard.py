@@ -34,8 +34,9 @@ from sims.scorecard.scores import (
 from sims.scorecard.shift import deviations, standard_score
 from sims.scorecard.verdicts import find_differences
 from sims.scorecard.world import GROUP, TOPIC, Setup
+from tests.compat.stored import RELEASES
 from tests.sims.retired_baselines import retired
-from tests.support.releases import LAST_RELEASE, Release
+from tests.support.releases import Release
 
 STORED = load_baselines()
 NEWEST = newest_release(STORED)
@@ -423,7 +424,7 @@ def test_ack_timeout_has_settled_before_the_uploads(monkeypatch):
 @pytest.mark.harness
 @pytest.mark.parametrize(
     ("release", "commit", "cluster"),
-    [(ANCHOR, "997d9da", "faults3"), (NEWEST, LAST_RELEASE, "job6")],
+    [(ANCHOR, "997d9da", "faults3"), (NEWEST, RELEASES[NEWEST], "job6")],
 )
 def test_release_reproduces_its_baseline(release, commit, cluster):
     """Fails if the scorecard uses a newer API, or if its application has changed since the recording."""

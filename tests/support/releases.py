@@ -30,8 +30,8 @@ from tests.compat.stored import RELEASES
 from tests.support.process import Output
 from tests.support.waiting import LIMIT, wait_until
 
-LAST_RELEASE = "6dac56f8"
-"""The commit of 0.12.0, whose programs must keep working."""
+LAST_RELEASE = "a8ecec8e"
+"""The commit of 0.13.0, whose programs must keep working."""
 PREVIOUS_RELEASE = RELEASES[OLDEST_RELEASE]
 """The commit of the other release that the checkout forms a cluster with.
 

@@ -29,5 +29,6 @@ RELEASES = {
     "0.10.0": "9a24505c",
     "0.11.0": "962a4ab7",
     "0.12.0": "6dac56f8",  # written at 338c7053, which has the same code
+    "0.13.0": "a8ecec8e",
 }
 """The commit whose code wrote each archive."""
