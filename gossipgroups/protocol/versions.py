@@ -11,11 +11,11 @@ release at a time, so a node has the rules for its own release and for the previ
 Outdated nodes stay in the cluster, because a node that ignored them would not know when they have gone.
 """
 
-PROTOCOL = 0x1E
+PROTOCOL = 0x1F
 """This release's version."""
-OLDEST_PROTOCOL = 0x1D
+OLDEST_PROTOCOL = 0x1E
 """The previous release's version."""
-OLDEST_RELEASE = "0.12.0"
+OLDEST_RELEASE = "0.13.0"
 """The release that has `OLDEST_PROTOCOL`."""
 HAS_SILENT_TIMEOUT = 0x80
 """The flag beside the version of a node whose id carries its `Config.silent_timeout` (`grace.py`)."""

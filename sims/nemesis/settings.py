@@ -22,18 +22,19 @@ PARTS: dict[str, Sequence[Part]] = {job: KEYS if job == KEYED else range(SHARDS[
 MAX_CLEANUP = 0.3
 """Seconds that a job's cleanup takes at most."""
 PERIODIC, PERIOD = "periodic", 3
-"""The key of the periodic job, and its seconds. Only workers of this release call for it."""
+"""The key of the periodic job, and its seconds."""
 
 APIS = "trio", "asyncio", "threads"
 GRACEFUL_FAULTS = "terminate", "drain", "surge"
-OLD_RELEASE = "6dac56f8"
-"""0.12.0, which half of the workers of a mixed history run."""
+OLD_RELEASE = "a8ecec8e"
+"""0.13.0, which half of the workers of a mixed history run."""
 
 QUORUM_VERSION = 9
 """The first `Settings.version` in which jobs without a majority lease run once through network faults."""
 MIXED_QUORUM_VERSION = 10
 """The first in which that also holds for the workers on `OLD_RELEASE`."""
-PERIODIC_VERSION = 11
+PERIODIC_VERSION, MIXED_PERIODIC_VERSION = 11, 12
+"""The first in which the workers of the checkout, and those on `OLD_RELEASE`, call for the periodic job."""
 LONG_CUT = 40.0
 """Seconds in which the others declare a host dead, outwait its claims, and take its shards."""
 OLD_SEEDS = 2
@@ -79,11 +80,11 @@ class Settings:
     """The longest time that a shard normally takes to load."""
     pace: float = 0.5
     """The typical time between a worker's changes to one group, and between its requests to one job."""
-    version: int = 11
+    version: int = 12
     """The version of the workload. In 1, which 0.6.0 ran, there are no directories, and old workers have no
     `Share`. Hosted members came with 3. Old workers have both since 4. They run 0.8.0 in 5, 0.9.0 in 6,
-    0.10.0 in 7, 0.11.0 in 8 and 9, and 0.12.0 since 10. Long cuts and seeds without jobs came with 9, and the
-    periodic job with 11."""
+    0.10.0 in 7, 0.11.0 in 8 and 9, 0.12.0 in 10 and 11, and 0.13.0 since 12. Long cuts and seeds without jobs
+    came with 9. The periodic job came with 11, and old workers have it since 12."""
 
     @property
     def max_callers(self) -> int:

@@ -144,7 +144,7 @@ class Workload(ABC):
             *(partial(self._change, group) for group in GROUPS if group != WORK or self.role.has_jobs),
             *(partial(self._host, group) for group in GROUPS),
             *(partial(task, job) for task in (self._take_part, self._route) for job in self._shares),
-            *([self.call_periodic_job] if self.role.has_jobs and not self.role.is_old else []),
+            *([self.call_periodic_job] if self.role.has_jobs else []),
         ]
 
     def _new_id(self) -> str:

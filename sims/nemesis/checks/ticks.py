@@ -5,9 +5,9 @@ from collections.abc import Iterator
 from itertools import combinations, pairwise
 from math import inf
 
-from sims.nemesis.history import AFTERMATH, SLACK, FaultSpan, History, Violation
+from sims.nemesis.history import AFTERMATH, SLACK, FaultSpan, History, Process, Violation
 from sims.nemesis.journal import Line
-from sims.nemesis.settings import GRACEFUL_FAULTS, PERIOD, PERIODIC_VERSION, WORK
+from sims.nemesis.settings import GRACEFUL_FAULTS, MIXED_PERIODIC_VERSION, PERIOD, PERIODIC_VERSION, WORK
 
 MAX_SKEW = 300
 """Seconds by which a clock may be wrong without repeating a tick."""
@@ -29,11 +29,18 @@ def ticks_once(history: History) -> Iterator[Violation]:
 
 def final_ticks(history: History) -> Iterator[Violation]:
     """In the end, the latest tick has run."""
-    callers = (one for one in history.processes if one.has_jobs and not one.is_old and one.stopping == inf)
-    if history.settings.version >= PERIODIC_VERSION and any(callers):
+    if any(one.stopping == inf for one in _find_callers(history)):
         last = history.lines["tick"][-1:]
         if not last or last[0].time < history.end - PERIOD - SLACK:
             yield Violation("no tick runs", *last, *history.lines["calm"])
+
+
+def _find_callers(history: History) -> Iterator[Process]:
+    """Yield the workers that called for the periodic job."""
+    for process in history.processes:
+        first_version = MIXED_PERIODIC_VERSION if process.is_old else PERIODIC_VERSION
+        if process.has_jobs and history.settings.version >= first_version:
+            yield process
 
 
 def _may_repeat(history: History, end: Line, second: Line) -> bool:
@@ -52,8 +59,8 @@ def _could_run(history: History, start: float, end: float) -> bool:
         return False  # a clock that was ahead has run ticks early
     return any(
         all(one.name in read.groups.get(WORK, {}) for read in one.reads if start - SLACK < read.time < end)
-        for one in history.processes
-        if one.has_jobs and not one.is_old and one.lines.first("started") < start - SLACK < end < one.stopping
+        for one in _find_callers(history)
+        if one.lines.first("started") < start - SLACK < end < one.stopping
     )
 
 
