@@ -34,22 +34,6 @@ OUTSIDE = {
         "stable voters",
         replace(FIVE, steps=(Split(("abc",)), Wait(80), Split(("ab",)), Wait(50))),
     ),
-    "old owner with a slower preset": (
-        "finished upgrade",
-        replace(TRIO, steps=CUT_OFF, special=(Machine("a", preset="wan", is_old=True),)),
-    ),
-    "old owner behind a firewall that resets connections": (
-        "finished upgrade",
-        replace(TRIO, steps=(Split(("a",), "reset"), Wait(45)), special=(Machine("a", is_old=True),)),
-    ),
-    "handover beside an old process's duplicate": (
-        "finished upgrade",
-        replace(
-            PAIR,
-            steps=(Split(("b",), "reset"), Wait(45), Start("B"), Wait(15), End("b"), Wait(15)),
-            special=(Machine("a", is_old=True),),
-        ),
-    ),
 }
 WITHIN = {
     "no hazard": (replace(TRIO, steps=CUT_OFF), []),
@@ -85,6 +69,14 @@ WITHIN = {
         ["stalls"],
     ),
 }
+BESIDE_OLD = {
+    "owner with a slower preset": replace(
+        TRIO, steps=CUT_OFF, special=(Machine("a", preset="wan", is_old=True),)
+    ),
+    "owner behind a firewall that resets connections": replace(
+        TRIO, steps=(Split(("a",), "reset"), Wait(45)), special=(Machine("a", is_old=True),)
+    ),
+}
 
 
 def require_release(case):
@@ -95,12 +87,17 @@ def require_release(case):
 @pytest.mark.parametrize("name", OUTSIDE)
 def test_overlap_breaks_only_its_own_assumption(name):
     assumption, case = OUTSIDE[name]
-    require_release(case)
     assert list(count_excuses(check(case))) == [assumption]
 
 
 def test_each_assumption_is_still_needed():
     assert {assumption for assumption, _ in OUTSIDE.values()} == set(ASSUMPTIONS)
+
+
+@pytest.mark.parametrize("name", BESIDE_OLD)
+def test_previous_release_needs_no_excuse(name):
+    require_release(BESIDE_OLD[name])
+    assert not count_excuses(check(BESIDE_OLD[name]))
 
 
 @pytest.mark.parametrize("name", WITHIN)
@@ -111,4 +108,4 @@ def test_overlap_within_the_assumptions_is_reported(name, monkeypatch):
     cluster, readings = play(case)
     assert readings["overlap"].ratio > 1
     assert len(violations(cluster)) == len(list(overlaps(cluster)))
-    assert list(violations(cluster)[0].hazards) == hazards
+    assert violations(cluster)[0].hazards == hazards

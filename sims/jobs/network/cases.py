@@ -31,7 +31,7 @@ class Machine(Replayable):
     fixed_ports: str = "all"
     """Whether "all" of its processes have one, only its "seed", or "none". The others compete for its door.
 
-    A host behind NAT needs them all. While any host is old, so does each listed one.
+    A host behind NAT needs them all.
     """
 
 
@@ -109,7 +109,7 @@ class Cancel(Replayable):
 
 @dataclass(frozen=True, repr=False)
 class Cordon(Replayable):
-    """The process `by` cordons a host's address, or lifts that. It does nothing if it is down or old."""
+    """The process `by` cordons a host's address, or lifts that. It does nothing if it is down."""
 
     host: str
     by: str

@@ -75,13 +75,9 @@ class Peer(Member):
         return self.name[0] not in SEEDS
 
     @property
-    def is_old(self) -> bool:
-        return self.library is not CHECKOUT
-
-    @property
     def is_cordoned(self) -> bool:
         """Whether it knows of a cordon for itself."""
-        return not self.is_old and snapshot_of(self.coordinator).is_cordoned(self.coordinator.node.node_id)
+        return snapshot_of(self.coordinator).is_cordoned(self.coordinator.node.node_id)
 
     @property
     def first_call(self) -> float:
@@ -404,7 +400,7 @@ class NetworkCluster(Cluster):
 
     async def _cordon(self, step: Cordon) -> None:
         peer = self._slots.get(step.by)
-        if peer is not None and peer.joined < inf and not peer.is_old:
+        if peer is not None and peer.joined < inf:
             with suppress(CoordinatorClosed):
                 change = peer.coordinator.cordon if step.is_set else peer.coordinator.uncordon
                 await change(host=self.public_host(step.host))

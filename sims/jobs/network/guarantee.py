@@ -11,7 +11,7 @@ from sims.harness.runs import overlapping
 from sims.jobs.network.bounds import retirement
 from sims.jobs.network.cluster import NetworkCluster, Peer
 from sims.jobs.network.overlaps import Overlap
-from sims.jobs.network.starts import founders_of, is_misled, uninformed_callers, uninformed_runners
+from sims.jobs.network.starts import founders_of, is_misled, uninformed_runners
 from sims.jobs.plain.bounds import held, reunion
 from sims.jobs.plain.cluster import JobRun
 
@@ -71,32 +71,11 @@ def _are_voters_stable(overlap: Overlap) -> bool:
     return not _has_new_hosts(cluster, old, new, since) and not _has_regrouped_late(cluster, new, since)
 
 
-def _is_upgraded(overlap: Overlap) -> bool:
-    """The processes that must handle a hazard which the previous release did not, run this release.
-
-    If the old run began as a duplicate for that reason, the rightful owner's successors overlap it too.
-    """
-    origins = [earlier for earlier in overlaps(overlap.cluster) if earlier.new is overlap.old]
-    concerned = (peers for one in (overlap, *origins) for peers in one.hazards.values())
-    return not any(peer.is_old for peers in concerned for peer in peers) and not _has_old_founder(overlap)
-
-
 ASSUMPTIONS: dict[str, Callable[[Overlap], bool]] = {
     "prompt owner": _is_owner_prompt,
     "informed start": _is_start_informed,
     "stable voters": _are_voters_stable,
-    "finished upgrade": _is_upgraded,  # until 0.12.0
 }
-
-
-def _has_old_founder(overlap: Overlap) -> bool:
-    """Return whether a new caller without the founding rule ran the shard, or could vouch for one."""
-    cluster, new = overlap.cluster, overlap.new
-    successor = next(peer for peer in cluster.peers if peer is new.member)
-    if successor.is_old and cluster.began < successor.born and cluster.first_run_of(successor) == new.started:
-        return True  # it may not have waited for the members that were in reach
-    founders = (peer for caller in uninformed_runners(overlap) for peer in founders_of(overlap, caller))
-    return any(peer.is_old for peer in set(founders).intersection(uninformed_callers(overlap)))
 
 
 def _has_new_hosts(cluster: NetworkCluster, old: JobRun, new: JobRun, since: float) -> bool:

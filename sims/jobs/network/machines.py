@@ -36,10 +36,8 @@ def draw_machines(rng: Random, case: NetworkCase) -> NetworkCase:
     if case.preset == "lan" and case.promise != "replacement":  # whose rate is in probe periods
         for host in some_hosts(0.12):
             traits[host]["preset"] = "wan"
-    needs_new_rules = case.promise == "replacement" or (case.promise and case.idle_timeout)
-    if not needs_new_rules:
-        for host in some_hosts(0.2)[: len(case.machines) - 1]:
-            traits[host]["is_old"] = True
+    for host in some_hosts(0.2)[: len(case.machines) - 1]:
+        traits[host]["is_old"] = True
     special = tuple(Machine(host, **traits[host]) for host in case.machines)
     return _draw_cleanups(rng, _draw_ports(rng, replace(case, special=special)))
 
@@ -47,8 +45,6 @@ def draw_machines(rng: Random, case: NetworkCase) -> NetworkCase:
 def _draw_ports(rng: Random, case: NetworkCase) -> NetworkCase:
     """Take fixed ports away, alike on all hosts or in a mix."""
     moves_seed = any(isinstance(step, Start) and step.replaces for step in case.steps)
-    if any(machine.is_old for machine in case.special):
-        return case  # the previous release knows no doors
     if moves_seed and any(machine.nat for machine in case.special):
         return case  # a name keeps its port when it moves, and a forwarded port has no door
     kinds = rng.choice([["all"], ["seed"], ["none"], ["none"], ["none"], *[["all", "seed", "none"]] * 2])

@@ -5,7 +5,6 @@ from collections.abc import Iterator
 from math import inf
 
 from sims.jobs.network import bounds
-from sims.jobs.network.cases import NetworkCase, Start
 from sims.jobs.network.cluster import NetworkCluster
 from sims.jobs.network.guarantee import broken_assumptions, overlaps, violations
 from sims.jobs.plain.bounds import formation
@@ -26,19 +25,13 @@ def measure(cluster: NetworkCluster) -> Iterator[Reading]:
         yield Reading("recovery", cluster.recovered[work], bounds.recovery(case, work), work)
         if case.promise == "stalls":
             yield _moves(cluster, work)
-        elif case.promise in ("exits", "lost", "tie") and not _may_lack_word(case):
+        elif case.promise in ("exits", "lost", "tie"):
             yield from _idle(cluster, work)
 
 
 def count_excuses(cluster: NetworkCluster) -> Counter[str]:
     """Count a case once for each assumption that an overlap broke, to show how much is left unjudged."""
     return Counter({name for overlap in overlaps(cluster) for name in broken_assumptions(overlap)})
-
-
-def _may_lack_word(case: NetworkCase) -> bool:
-    """Return whether a process may start in a tie beside 0.12.0, which vouches only with a majority."""
-    has_start = any(isinstance(step, Start) for step in case.steps)
-    return case.promise == "tie" and has_start and any(one.is_old for one in case.special)  # until 0.12.0
 
 
 def _moves(cluster: NetworkCluster, work: Work) -> Reading:

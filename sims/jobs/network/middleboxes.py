@@ -17,7 +17,7 @@ from sims.jobs.network.libraries import CHECKOUT, Library
 
 # The defaults of Linux.
 CONNECT_TIMEOUT = 127.0
-KEEPALIVE_INTERVAL, KEEPALIVE_PROBES = 75.0, 9
+KEEPALIVE_PROBES = 9
 
 REJECTION_DELAY = 0.001
 """Seconds in which a firewall's answer arrives."""
@@ -91,7 +91,7 @@ class _Connections(SimulatedConnections):
         self._events = library.module("protocol.swim.connections").TcpEvent
         binding = library.module("transport.tcp.binding")
         self._keepalive_time = binding.KEEPALIVE_SECONDS
-        self._retry_time = getattr(binding, "KEEPALIVE_RETRY_SECONDS", KEEPALIVE_INTERVAL)  # until 0.12.0
+        self._retry_time = binding.KEEPALIVE_RETRY_SECONDS
         self._requested: Sequence[Attempt] = ()
         self._originals: dict[Attempt, Attempt] = {}
         """Each attempt as the node made it, by its translation."""

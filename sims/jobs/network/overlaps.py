@@ -34,22 +34,19 @@ class Overlap:
         return max((min(stall.ended, self.new.started) - stall.began for stall in relevant), default=0.0)
 
     @cached_property
-    def hazards(self) -> dict[str, list[Peer]]:
-        """The hazards that were present, each with the processes whose rules must handle it."""
+    def hazards(self) -> list[str]:
+        """The names of the hazards that were present."""
         case, old, new = self.cluster.case, self.old, self.new
         owners = [peer for peer in self.cluster.peers if peer is old.member or peer is new.member]
-        hazards = {}
-        if self.longest_stall:
-            hazards["stalls"] = [peer for peer in owners if peer is old.member]
-        if separated := self._separated_at_one_address():
-            hazards["shared address"] = owners + [peer for peer in self._present if peer.host in separated]
-        if self._may_fake_exit():
-            hazards["closed port"] = [peer for peer in self._present if self._reaches_an_owner(peer)]
-        if case.config_of(old.host) != case.config_of(new.host):
-            hazards["mixed settings"] = owners
-        if any(self.since <= began <= new.started for peer in owners for began in peer.calls[1:]):
-            hazards["late call"] = owners
-        return hazards
+        later_calls = [began for peer in owners for began in peer.calls[1:]]
+        is_present = {
+            "stalls": self.longest_stall > 0,
+            "shared address": self._was_address_divided(),
+            "closed port": self._may_fake_exit(),
+            "mixed settings": case.config_of(old.host) != case.config_of(new.host),
+            "late call": any(self.since <= began <= new.started for began in later_calls),
+        }
+        return [hazard for hazard in is_present if is_present[hazard]]
 
     @cached_property
     def _present(self) -> list[Peer]:
@@ -57,15 +54,14 @@ class Overlap:
         peers = self.cluster.peers
         return [peer for peer in peers if peer.born <= self.new.started and self.since <= peer.ended]
 
-    def _separated_at_one_address(self) -> set[str]:
-        """Return the hosts that were cut off from another host with the same address."""
+    def _was_address_divided(self) -> bool:
+        """Return whether a host was cut off from another host with the same address."""
         case, links = self.cluster.case, self.cluster.links
-        return {
-            host
+        return any(
+            not links.were_linked(host, other, self.since, self.new.started)
             for host in case.machines
             for other in case.hosts_at_address_of(host)
-            if not links.were_linked(host, other, self.since, self.new.started)
-        }
+        )
 
     def _may_fake_exit(self) -> bool:
         """Return whether a port of the old owner's host looked closed to another host while the owner ran."""
@@ -74,8 +70,3 @@ class Overlap:
         was_rejected = any(host in cut for _, cuts in phases for cut in cuts)
         has_crash = any(peer.host == host and peer.ended <= self.new.started for peer in self._present)
         return was_rejected or (has_crash and bool(cluster.case.machine(host).tcp))
-
-    def _reaches_an_owner(self, peer: Peer) -> bool:
-        """Nodes pass on the exits that they believe in. A false one also renews the old owner's lease."""
-        links, hosts = self.cluster.links, (self.old.host, self.new.host)
-        return any(peer.host in links.side_of(host, self.since, self.new.started) for host in hosts)
