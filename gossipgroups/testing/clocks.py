@@ -8,6 +8,7 @@ import threading
 import time
 from collections.abc import Callable
 from contextlib import ExitStack
+from contextvars import ContextVar
 from functools import partial
 from pkgutil import resolve_name
 from types import BuiltinFunctionType
@@ -30,6 +31,9 @@ WALL_TIME_AT_ZERO = 1_700_000_000.0
 """What a correct wall clock shows when trio's clock is at 0."""
 YIELD_TIME = 0.001
 """The duration of `time.sleep(0)`, so that a polling loop lets time pass."""
+
+offset_of_checks: ContextVar[Callable[[], float]] = ContextVar("gossipgroups.offset", default=lambda: 0.0)
+"""Returns how far a schedule has moved all wall clocks, which its checks and steps see too."""
 
 _TOOLS = {"trio", "_pytest", "pytest_timeout", "hypothesis", "rich"}
 """The packages that run the test or show its progress."""
@@ -69,7 +73,7 @@ def _monotonic(real: object = None) -> float:
 def _time(real: object = None) -> float:
     # A simulated thread may have entered another context.
     offset = clock_offset.get() if here.thread is None else here.thread.group.context[clock_offset]
-    return WALL_TIME_AT_ZERO + _monotonic() + (0.0 if offset is None else offset())
+    return WALL_TIME_AT_ZERO + _monotonic() + (offset or offset_of_checks.get())()
 
 
 def _nanoseconds(clock: Callable[[], float], real: object) -> int:

@@ -5,22 +5,21 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import contextmanager
 from functools import partial
-from math import inf
 from typing import Literal, Protocol
 
 import trio
 
 from gossipgroups.errors import InvalidValue, SeedsUnreachable, first_exception
-from gossipgroups.introspection import name_of
 from gossipgroups.process.logs import error_hook, warning_hook
+from gossipgroups.runtime.handle import NodeHandle
 from gossipgroups.runtime.tracing import current_tracer
 from gossipgroups.settings.environment import member_id_hook
+from gossipgroups.testing.cordons import change_cordon
 from gossipgroups.testing.history import Fault, Note
 from gossipgroups.testing.hosts import host_of, hosts_of, is_worker
 from gossipgroups.testing.medium import Line
 from gossipgroups.testing.network import SimulatedNetwork
 from gossipgroups.testing.recorder import ProcessRecorder, Recorder
-from gossipgroups.testing.recovery import FORGET_INTERVAL, forget_exited_nodes
 from gossipgroups.testing.stacks import describe_waits
 from gossipgroups.testing.stopper import overrun_hook
 from gossipgroups.testing.timeline import timeline
@@ -29,19 +28,8 @@ __tracebackhide__ = True  # pytest shows the program's and the check's frames
 
 Program = Callable[[str], object]
 """The program under test, called with the host name on every start."""
-Check = Callable[[frozenset[str]], object]
-"""A property to check, called with the set of running hosts. It fails by raising `AssertionError` or by
-returning a falsy value other than `None`.
-"""
-
-FORMATION_TIME = 5.0
-"""Seconds allowed for the cluster to form before the first step."""
-READY_TIMEOUT = 60.0
-"""Default number of further seconds allowed for the `ready` check to pass."""
 RESTART_DELAY = 1.0
 """Seconds before a program that reached no seed is restarted, as a supervisor would do."""
-CHECK_INTERVAL = 0.1
-"""Seconds between calls to the `always` check."""
 STOP_TIMEOUT = 600.0
 """Seconds of cleanup after which a stopped program counts as hung. Without a limit, the run would not end."""
 MAX_KEPT_ERRORS = 100
@@ -55,11 +43,16 @@ class Action(Protocol):
 
 
 class Cluster:
-    """The hosts of a running schedule. Custom steps control them through these methods.
+    """The hosts of a running schedule, as `Step.take` receives them.
 
-    A worker, such as "alpha/1", takes the place of a host in all attributes. The methods also accept "alpha".
+    A custom step may use these members:
 
-    With `keep_going`, an exception of a program or a callback is only recorded, and added to `errors`.
+    - `up` is the set of running hosts, as a check receives it, and `paused` the set of frozen ones.
+    - `network` is the `SimulatedNetwork`.
+    - `crash(host, silent=False)`, `stop(host)`, `start(host)`, `pause(host, busy=False)`, `resume(host)`,
+      `cordon(host)` and `uncordon(host)` apply that step, and return `False` if it is not applicable.
+
+    The sets have workers, such as "alpha/1", in place of their host. The methods accept both.
     """
 
     def __init__(
@@ -75,16 +68,16 @@ class Cluster:
         self.network: SimulatedNetwork = network
         self._run_on_host = run
         self._program = program
-        self._hosts = tuple(hosts)
-        for worker in filter(is_worker, self._hosts):
-            if host_of(worker) in self._hosts:
+        self.hosts = tuple(hosts)
+        for worker in filter(is_worker, self.hosts):
+            if host_of(worker) in self.hosts:
                 raise InvalidValue(
                     f"cannot run both {host_of(worker)!r} and its worker {worker!r}; list only the workers"
                 )
-        self.recorder: Recorder = recorder or Recorder(self._hosts)
+        self.recorder: Recorder = recorder or Recorder(self.hosts)
         self._keep_going = keep_going
         self.errors: list[tuple[float, str, BaseException]] = []
-        """The first exceptions that `keep_going` tolerated, with their times and hosts."""
+        """With `keep_going`, programs' exceptions end no run. The first ones, with their times and hosts."""
         self._scopes: dict[str, trio.CancelScope] = {}
         """The cancel scope of each running program, by host."""
         self._ended: dict[str, trio.Event] = {}
@@ -93,12 +86,13 @@ class Cluster:
         """The exit event of each host's last stopped program, unless a crash cut its cleanup short."""
         self._tasks: dict[str, trio.lowlevel.Task] = {}
         """The task that runs each host's latest process."""
-        self._finished: set[str] = set()
+        self.finished: set[str] = set()
         """The hosts whose latest program has exited without being stopped."""
-        self.unchecked: tuple[str, ...] = ()
-        """The hosts that the checks did not cover, because their programs exited too early."""
-        self.is_deserted = False
-        """Whether all checks concern running hosts, but no program has run since the first step."""
+        self.start_count = 0
+        """How many programs have been started."""
+        self._off: set[str] = set()
+        self._cordoned: dict[str, None] = {}
+        """The addresses for which a step has ever set a cordon."""
         self._paused: dict[str, Literal["paused", "busy"]] = {}
         self._resumed_at: dict[str, float] = {}
         self._nursery: trio.Nursery
@@ -113,6 +107,11 @@ class Cluster:
         """The hosts on which the program is running, or will start once its predecessor has exited."""
         return frozenset(self._scopes)
 
+    @property
+    def paused(self) -> frozenset[str]:
+        """The hosts that are frozen by `Pause` or `Busy`."""
+        return frozenset(self._paused)
+
     def note(self, what: object) -> None:
         """Append a line to the history that is printed on failure."""
         self.recorder.add(Note(self.recorder.clock(), str(what)))
@@ -126,13 +125,28 @@ class Cluster:
         """Start the program on a host. Return `False` if it is already running."""
         down = [name for name in self._programs_of(host) if name not in self._scopes]
         for name in down:
-            self._finished.discard(name)
-            self.is_deserted = False
+            self.finished.discard(name)
+            self.start_count += 1
             self._scopes[name] = scope = trio.CancelScope()
             previous = self._ended.get(name)
             self._ended[name] = ended = trio.Event()
             self._nursery.start_soon(self._run, name, scope, previous, ended)
         return bool(down)
+
+    def leave_off(self, host: str) -> bool:
+        """Switch a machine off before `start_all`. Return `False` if it is off already."""
+        programs = self._programs_of(host, is_whole_host=True)
+        if self._off.issuperset(programs):
+            return False
+        self._off.update(programs)
+        self.network._switch_off(host)
+        return True
+
+    def start_all(self) -> None:
+        """Start the program on every host that was not left off."""
+        for host in self.hosts:
+            if host not in self._off:
+                self.start(host)
 
     def stop(self, host: str) -> bool:
         """Cancel a host's program so that its coordinators leave. Return `False` if it is not running."""
@@ -191,6 +205,31 @@ class Cluster:
             self.network.resume(name)
         return bool(paused)
 
+    def cordon(self, host: str) -> bool:
+        """Cordon a host. Return `False` if it is cordoned already, or if no node could be told."""
+        handles, address = self._reachable_handles(host), self.network.address(host)
+        self._cordoned[address] = None
+        return change_cordon(handles, address, is_set=True)
+
+    def uncordon(self, host: str) -> bool:
+        """Lift a host's cordon. Return `False` if no node that could be told knows of one."""
+        return change_cordon(self._reachable_handles(host), self.network.address(host), is_set=False)
+
+    def lift_cordons(self) -> None:
+        """Lift the cordons that steps have set, but not the program's own."""
+        for address in self._cordoned:
+            change_cordon((handle for _, handle in self.recorder.running_handles()), address, is_set=False)
+
+    def _reachable_handles(self, host: str) -> list[NodeHandle]:
+        """Return the nodes that are not frozen. Those of `host` come first, as if the operator were there."""
+        own = self._programs_of(host, is_whole_host=True)
+        running = sorted(self.recorder.running_handles(), key=lambda node: node[0] not in own)
+        return [handle for name, handle in running if name not in self._paused]
+
+    def cleanups(self) -> list[trio.Event]:
+        """Return the exit event of each program that was stopped."""
+        return list(self._stopped.values())
+
     def calm(self) -> None:
         """Clear all faults, without restarting programs that have exited."""
         self.recorder.add(Fault(self.recorder.clock(), "faults cleared"))
@@ -198,54 +237,7 @@ class Cluster:
         self.network.line = Line()
         for host in list(self._paused):
             self.resume(host)
-
-    async def play(
-        self,
-        actions: Iterable[Action | float],
-        *,
-        always: Check | None,
-        after_calm: Check | None,
-        within: float,
-        final: Check | None = None,
-        ready: Check | None = None,
-        ready_within: float = READY_TIMEOUT,
-    ) -> None:
-        """Start the program on every host, apply the actions and run the checks.
-
-        A number in `actions` is a delay in seconds.
-        """
-        survivors: set[str] = set()
-
-        async def script() -> None:
-            for host in self._hosts:
-                self.start(host)
-            await trio.sleep(FORMATION_TIME)
-            if ready is not None:
-                await self._wait_until_ready(ready, ready_within)
-            self.recorder.origin = trio.current_time()
-            if always is not None or after_calm is not None:
-                self.unchecked = tuple(host for host in self._hosts if host in self._finished)
-                self.is_deserted = self.unchecked == self._hosts and final is None
-            for action in actions:
-                if isinstance(action, int | float):
-                    await self._wait(action, always)
-                else:
-                    self.apply(action)
-            self.calm()
-            await self._recover(after_calm, within, always)
-            if after_calm is not None and self._finished.issuperset(self._hosts):
-                self.unchecked = self._hosts
-            self.note("end of the schedule")
-            survivors.update(self.up)
-
-        await self.run(script)
-        if final is not None:
-            try:
-                if failure := self._check(final, frozenset(survivors)):
-                    raise failure
-            except BaseException as error:
-                self.recorder.failure(None, error)
-                raise
+        self.lift_cordons()
 
     async def run(self, script: Callable[[], Awaitable[object]]) -> None:
         """Run `script`, which starts programs and applies faults, and then stop all programs."""
@@ -254,7 +246,7 @@ class Cluster:
         async with trio.open_nursery() as self._nursery:
             with self._script, self._failing():
                 await script()
-            for host in self._hosts:
+            for host in self.hosts:
                 self.resume(host)  # after an error, a paused cleanup would never end
                 self.stop(host)
         if self._errors:
@@ -264,7 +256,7 @@ class Cluster:
                 first.add_note(f"also raised: {text}")
             raise first
 
-    def apply(self, action: Action) -> bool:
+    def apply(self, action: Action, *, is_fault: bool = True) -> bool:
         """Apply and record an action. Return `False` if it is not applicable."""
         self.recorder.begin_step(action)
         result = action.take(self)
@@ -274,15 +266,17 @@ class Cluster:
         self.recorder.end_step(was_applied=result is not False)
         if result is not False:
             self.happened[type(action).__name__] += 1
+            if is_fault:
+                self.recorder.vacuity.fault_applied(self.recorder.clock())
         return result is not False
 
     def _programs_of(self, host: str, *, is_whole_host: bool = False) -> list[str]:
         """Return the programs that a name means. With `is_whole_host`, a worker includes its siblings."""
-        if host in self._hosts and not (is_whole_host and is_worker(host)):
+        if host in self.hosts and not (is_whole_host and is_worker(host)):
             return [host]
-        if host not in self._hosts and host not in hosts_of(self._hosts):
-            raise InvalidValue(f"unknown host {host!r}; choose from {', '.join(self._hosts)}")
-        return [name for name in self._hosts if host_of(name) == host_of(host)]
+        if host not in self.hosts and host not in hosts_of(self.hosts):
+            raise InvalidValue(f"unknown host {host!r}; choose from {', '.join(self.hosts)}")
+        return [name for name in self.hosts if host_of(name) == host_of(host)]
 
     def _paused_with(self, host: str) -> list[str]:
         """Return the programs that resume with this one, because a frozen machine resumes as a whole."""
@@ -342,7 +336,7 @@ class Cluster:
             await previous.wait()  # even if this instance was cancelled before it started
         ended.set()
         if self._scopes.get(host) is scope and not self._errors:
-            self._finished.add(host)
+            self.finished.add(host)
             self._end(host)
         if not any(map(self._is_alive, self._paused_with(host))):
             self.resume(host)  # a pause can hit an instance that was stopped before it had a process
@@ -386,79 +380,7 @@ class Cluster:
         error.__notes__ = describe_waits(self._tasks[host])
         self._fail_on(host, error)
 
-    async def _wait_until_ready(self, ready: Check, seconds: float) -> None:
-        deadline = trio.current_time() + seconds
-        while True:
-            try:
-                if failure := self._check(ready):
-                    raise failure
-                return
-            except AssertionError as error:
-                if trio.current_time() >= deadline:
-                    error.add_note(
-                        f"no step was applied, because the 'ready' check still failed "
-                        f"{FORMATION_TIME + seconds:g} s after the start; fix the program or the check, or "
-                        "increase ready_within"
-                    )
-                    raise
-            await trio.sleep_until(min(trio.current_time() + CHECK_INTERVAL, deadline))
-
-    async def _wait(self, seconds: float, always: Check | None) -> None:
-        deadline = trio.current_time() + seconds
-        if always is None:
-            await trio.sleep_until(deadline)
-            return
-        while trio.current_time() < deadline:
-            await trio.sleep(min(CHECK_INTERVAL, deadline - trio.current_time()))
-            self._check_always(always)
-
-    def _check_always(self, always: Check) -> None:
-        if failure := self._check(always):
-            raise failure
-
-    async def _recover(self, after_calm: Check | None, within: float, always: Check | None) -> None:
-        # A program that is cleaning up may still be a member, and its successor has yet to start.
-        for ended in self._stopped.values():
-            while not ended.is_set():
-                with trio.move_on_after(inf if always is None else CHECK_INTERVAL):
-                    await ended.wait()
-                if always is not None and not ended.is_set():
-                    self._check_always(always)
-        # Ending as soon as the check passes would miss whatever the last fault has yet to cause.
-        deadline = trio.current_time() + within
-        while (remaining := deadline - trio.current_time()) > FORGET_INTERVAL:
-            forget_exited_nodes(self.recorder)
-            await self._wait(FORGET_INTERVAL, always)
-        await self._wait(remaining, always)
-        if after_calm is not None:
-            try:
-                if failure := self._check(after_calm):
-                    raise failure
-            except AssertionError as error:
-                error.add_note(f"the check still failed {within:g} s after the faults were cleared")
-                raise
-
-    def _check(self, check: Check, up: frozenset[str] | None = None) -> AssertionError | None:
-        """Return the error of a false check. Callers raise it, because Hypothesis groups failures by line."""
-        up = self.up if up is None else up
-        result = check(up)
-        if inspect.iscoroutine(result):
-            result.close()
-            raise InvalidValue(f"the check {_name(check)} is async; make it a synchronous function")
-        if inspect.isgenerator(result):
-            raise InvalidValue(
-                f"the check {_name(check)} returns a generator, which is always true; use all(…)"
-            )
-        if result is not None and not result:
-            hosts = ", ".join(sorted(up)) or "none"
-            return AssertionError(f"{_name(check)} does not hold; running: {hosts}")
-        return None
-
 
 def _reached_no_seed(error: Exception) -> bool:
     is_from_tooz = type(error).__module__.startswith("tooz")  # its drivers must wrap their errors
     return isinstance(error.__cause__ if is_from_tooz else error, SeedsUnreachable)
-
-
-def _name(check: Check) -> str:
-    return name_of(check).rpartition(".")[2]

@@ -3,7 +3,7 @@
 import asyncio
 import signal
 import threading
-from collections.abc import Awaitable, Callable, Coroutine, Mapping
+from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from contextvars import ContextVar, copy_context
 from functools import partial
@@ -35,7 +35,6 @@ class Process:
         host: str,
         loop: VirtualLoop | ThreadedProgram | None,
         member_id: str,
-        offsets: Mapping[str, float],
     ) -> None:
         self.network = network
         """The `SimulatedNetwork`, whose module imports this one."""
@@ -59,7 +58,7 @@ class Process:
         self._main = trio.CancelScope()
         """A shield while a stop goes to one of those handlers, instead of cancelling the program."""
         self._handler_error: BaseException | None = None
-        self._member_id, self._offsets = member_id, offsets
+        self._member_id = member_id
         self._has_exited = self._was_stopped = self._was_interrupted = False
         self._nursery: trio.Nursery
         self._context = copy_context()
@@ -85,7 +84,7 @@ class Process:
                 in_asyncio: isinstance(self.loop, VirtualLoop),
                 simulated_member_id: self._member_id,
                 error_hook: self._report_error,
-                clock_offset: lambda: self._offsets.get(self.host, 0.0),
+                clock_offset: lambda: self.network._clock_offset_of(self.host),
             }
             tokens = [variable.set(value) for variable, value in variables.items()]
             self._context = copy_context()

@@ -16,7 +16,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import ExitStack, nullcontext
 from contextvars import copy_context
 from dataclasses import dataclass, field
-from functools import partial
+from itertools import dropwhile
 from math import inf
 from pathlib import Path
 from typing import Any, Literal
@@ -28,13 +28,15 @@ from gossipgroups.config import Config
 from gossipgroups.errors import InvalidValue, first_exception, shortened
 from gossipgroups.plan.bounds import rest_seconds
 from gossipgroups.testing.backends import infer_backend
-from gossipgroups.testing.cluster import READY_TIMEOUT, Check, Cluster, Program
+from gossipgroups.testing.cluster import Cluster, Program
 from gossipgroups.testing.history import History
 from gossipgroups.testing.leaks import ignoring_leaks
 from gossipgroups.testing.network import SimulatedNetwork
 from gossipgroups.testing.page.history import history_page
+from gossipgroups.testing.play import READY_TIMEOUT, Check, Checks, Play
+from gossipgroups.testing.recorder import Recorder
 from gossipgroups.testing.scheduler import seeded_scheduler
-from gossipgroups.testing.steps import Step, Wait
+from gossipgroups.testing.steps import Off, Step
 from gossipgroups.testing.threads.python_internals import share_hypothesis_example
 from gossipgroups.testing.timeline import timeline
 
@@ -96,10 +98,14 @@ class Schedule:
     ) -> None:
         """Run a program on every host in virtual time, and apply the steps.
 
-        After the last step comes the recovery: partitions heal, links return to normal and paused hosts
-        resume, but programs that have exited stay down. The run waits for the cleanup of every stopped
-        program, because a pending restart on its host cannot begin sooner, and then for `within` more
-        seconds. It then checks `after_calm`, stops all programs, and checks `final`.
+        After the last step comes the recovery: partitions heal, links return to normal, paused hosts resume
+        and the steps' cordons are lifted, but programs that have exited stay down. The run waits for the
+        cleanup of every stopped program, because a pending restart on its host cannot begin sooner, and then
+        for `within` more seconds. It then checks `after_calm`, stops all programs, and checks `final`. A job
+        that has yet to start, or to be retried, gets up to 60 s more before that stop.
+
+        Every periodic job ticks. If its next tick is too far away, all wall clocks jump when the program
+        first calls for the job. The checks read the same time as the hosts.
 
         If jobs wait during those seconds because half of the machines are lost, or because listed hosts are
         down, the simulation acts as the operator who runs `gossipgroups forget`. To test that no operator is
@@ -128,9 +134,8 @@ class Schedule:
                 docs/simulated-network.md#sockets.
 
         Checks:
-            A check is a synchronous function that receives a frozenset of the running hosts. That set
-            includes the hosts that are paused, and those whose program waits to restart. A check fails by
-            raising `AssertionError`, or by returning a falsy value other than `None`.
+            A check is a synchronous function that receives the `RunningHosts`. It fails by raising
+            `AssertionError`, or by returning a falsy value other than `None`.
 
         Failures:
             The first exception is raised, with the run's timeline and the schedule as notes. Each of these
@@ -145,11 +150,11 @@ class Schedule:
             - with `sockets=True`, an `AssertionError` that a server logs;
             - a cleanup that takes over 600 s, in which case the error shows where the program was waiting.
 
-            A run that has tested nothing also fails, with an `AssertionError`:
+            A run that has left something untested also fails, with an `AssertionError`:
 
             - the coordinators of different hosts never saw each other;
-            - every run of a retried job raised within a second;
-            - the program has jobs, but none started, although the schedule has no step;
+            - every run of a retried job raised, apart from shorter runs that were cancelled;
+            - a job never started, although the schedule has no fault, or all hosts run at its end;
             - every program exited before the first step, and `always` or `after_calm` are the only checks.
 
             If the schedule's faults may be the reason, or if only some programs exited too early to be
@@ -162,29 +167,40 @@ class Schedule:
         page = None if html is None else Path(html)
         if within is None:
             within = rest_seconds(Config.lan(), len(self.hosts))
+        checks = Checks(
+            always=always,
+            after_calm=after_calm,
+            final=final,
+            ready=ready,
+            within=within,
+            ready_within=ready_within,
+        )
+        for step in dropwhile(lambda step: isinstance(step, Off), self.steps):
+            if isinstance(step, Off):
+                raise InvalidValue(
+                    f"{step!r} must precede all other steps; later, use Crash({step.host!r}, silent=True)"
+                )
         chosen = infer_backend(program) if backend is None else backend
         with SimulatedNetwork(self.seed, hosts=self.hosts, sockets=sockets) as network:
             cluster = Cluster(network, self.hosts, runner_of(network, chosen), program)
             played.count += 1
             played.latest = self
-            actions = [step.seconds if isinstance(step, Wait) else step for step in self.steps]
-            checks = {"always": always, "after_calm": after_calm, "final": final, "ready": ready}
-            play = partial(cluster.play, actions, **checks, within=within, ready_within=ready_within)
+            play = Play(cluster, self.steps, checks)
             try:
                 with (
-                    ignoring_leaks(play, lambda: network._has_killed)
+                    ignoring_leaks(play.run, lambda: network._has_killed)
                     if sockets
-                    else nullcontext(play) as main
+                    else nullcontext(play.run) as main
                 ):
                     run_in_virtual_time(self.seed, main)
-                _fail_if_vacuous(cluster)
+                _fail_if_vacuous(play, cluster.recorder)
             except BaseException as group:
                 error = first_exception(group)  # hypothesis distinguishes failures by their origin
                 self._annotate(error, cluster, page)
                 raise error from error.__cause__
             finally:
                 played.happened += cluster.happened
-        if warning := _warning_of(cluster):
+        if warning := _warning_of(play, cluster.recorder):
             played.warning = warning
             warnings.warn(warning, RuntimeWarning, stacklevel=2)
 
@@ -192,7 +208,7 @@ class Schedule:
         """Add the notes that explain a failure, and how to repeat it."""
         if _is_missing_asyncio(error):
             error.add_note('for an asyncio program, pass backend="asyncio"')
-        for vacuity in cluster.recorder.vacuity.findings():
+        for vacuity in cluster.recorder.vacuity.findings(cluster.recorder.clock()):
             if vacuity.is_proven and error.args != (vacuity.text,):
                 error.add_note(f"likely cause: {vacuity.text}")
         _explain(error, cluster.recorder.history(), page)
@@ -221,27 +237,27 @@ def _is_missing_asyncio(error: BaseException) -> bool:
     return isinstance(error, RuntimeError | InvalidValue) and any(text in str(error) for text in symptoms)
 
 
-def _fail_if_vacuous(cluster: Cluster) -> None:
-    """Raise if the checks passed only because the programs did no work."""
-    for vacuity in cluster.recorder.vacuity.findings():
+def _fail_if_vacuous(play: Play, recorder: Recorder) -> None:
+    """Raise if the checks passed only because the programs, or one of their jobs, did no work."""
+    for vacuity in recorder.vacuity.findings(recorder.clock()):
         if vacuity.is_proven:
             raise AssertionError(vacuity.text) from vacuity.cause
-    if cluster.is_deserted:
-        raise AssertionError(f"nothing was tested: {_describe_unchecked(cluster)}")
+    if play.is_deserted:
+        raise AssertionError(f"nothing was tested: {_describe_unchecked(play)}")
 
 
-def _warning_of(cluster: Cluster) -> str | None:
+def _warning_of(play: Play, recorder: Recorder) -> str | None:
     """Return why a run that passed has tested less than it seems to, if it has."""
-    if cluster.recorder.warning:
-        return cluster.recorder.warning
-    if vacuity := next(cluster.recorder.vacuity.findings(), None):
+    if recorder.warning:
+        return recorder.warning
+    if vacuity := next(recorder.vacuity.findings(recorder.clock()), None):
         return f"{vacuity.text}. If the faults came too early, pass a 'ready' check to play"
-    return _describe_unchecked(cluster) if cluster.unchecked else None
+    return _describe_unchecked(play) if play.unchecked else None
 
 
-def _describe_unchecked(cluster: Cluster) -> str:
+def _describe_unchecked(play: Play) -> str:
     return (
-        f"the checks did not cover {', '.join(cluster.unchecked)}, where the program exited by "
+        f"the checks did not cover {', '.join(play.unchecked)}, where the program exited by "
         "itself; checks receive only the running hosts, so make it run until it is stopped"
     )
 

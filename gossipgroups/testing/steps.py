@@ -6,6 +6,7 @@ Any subsequence of a schedule is therefore valid, which makes shrinking possible
 
 from collections.abc import Iterable
 from dataclasses import MISSING, dataclass, fields, replace
+from math import inf
 
 from gossipgroups.errors import InvalidValue, shortened
 from gossipgroups.testing.cluster import Cluster
@@ -25,7 +26,7 @@ class Step:
         import asyncio
         from dataclasses import dataclass
 
-        from gossipgroups.testing import Crash, Schedule, Step
+        from gossipgroups.testing import Cluster, Crash, Schedule, Step
 
         orders = []
 
@@ -33,7 +34,7 @@ class Step:
         class PlaceOrder(Step):
             host: str
 
-            def take(self, cluster):
+            def take(self, cluster: Cluster) -> bool:
                 if self.host not in cluster.up:
                     return False
                 orders.append(self.host)
@@ -48,16 +49,7 @@ class Step:
     """
 
     def take(self, cluster: Cluster) -> bool | None:
-        """Apply the step, without waiting. Return `False` if it is not applicable and had no effect.
-
-        A custom step may use these members of `cluster`:
-
-        - `cluster.up` is the set of running hosts, as a check receives it. It includes the hosts that are
-          paused, and those whose program waits to restart.
-        - `cluster.network` is the `SimulatedNetwork`.
-        - `cluster.crash(host, silent=False)`, `stop(host)`, `start(host)`, `pause(host, busy=False)` and
-          `resume(host)` apply the corresponding step, and return `False` if it is not applicable.
-        """
+        """Apply the step to `cluster`, without waiting. Return `False` if it had no effect."""
         raise NotImplementedError
 
     def __repr__(self) -> str:
@@ -78,6 +70,41 @@ class Wait(Step):
 
     def take(self, cluster: Cluster) -> bool:  # noqa: D102
         return False  # `Schedule.play` handles waits, so that it can check invariants during them
+
+
+@dataclass(frozen=True, repr=False)
+class Tick(Step):
+    """Advance to the next tick of a periodic job, so that the following step meets its run.
+
+    If that tick is over 30 s away, all wall clocks jump, and other jobs run late the ticks that they pass.
+    The first `Tick` of a schedule usually needs no jump, because the clocks were set for it at the start.
+
+    Attributes:
+        key: The job's key. By default, the schedule's seed chooses a job, and 0 chooses the rarest.
+        early: The seconds before the tick at which the following step comes.
+    """
+
+    key: str | None = None
+    early: float = 0.0
+
+    def __post_init__(self) -> None:
+        if not isinstance(self.key, str | None):
+            raise InvalidValue(f"Tick.key must be the key of a periodic job, got {shortened(self.key)}")
+        if not isinstance(self.early, int | float) or not 0 <= self.early < inf:
+            raise InvalidValue(f"Tick.early must be 0 or more seconds, got {shortened(self.early)}")
+
+    def take(self, cluster: Cluster) -> bool:  # noqa: D102
+        return True  # `Schedule.play` has waited for the tick, and only records this
+
+
+@dataclass(frozen=True, repr=False)
+class Off(Step):
+    """Leave the machine `host` switched off while the others start. It must precede all other steps."""
+
+    host: str
+
+    def take(self, cluster: Cluster) -> bool:  # noqa: D102
+        return cluster.leave_off(self.host)
 
 
 @dataclass(frozen=True, repr=False)
@@ -153,6 +180,29 @@ class Resume(Step):
 
     def take(self, cluster: Cluster) -> bool:  # noqa: D102
         return cluster.resume(self.host)
+
+
+@dataclass(frozen=True, repr=False)
+class Cordon(Step):
+    """Take `host` out of service, like `gossipgroups cordon`, but without waiting for its work to move.
+
+    The operator tells a node on that host or, if none answers, on another.
+    """
+
+    host: str
+
+    def take(self, cluster: Cluster) -> bool:  # noqa: D102
+        return cluster.cordon(self.host)
+
+
+@dataclass(frozen=True, repr=False)
+class Uncordon(Step):
+    """Lift the cordon of `host`."""
+
+    host: str
+
+    def take(self, cluster: Cluster) -> bool:  # noqa: D102
+        return cluster.uncordon(self.host)
 
 
 @dataclass(frozen=True, init=False, repr=False)

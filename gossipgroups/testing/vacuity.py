@@ -5,19 +5,18 @@ A run therefore proves a defect only if the symptom was there before the first s
 """
 
 import os
-from collections import Counter
-from collections.abc import Iterator
+from collections import defaultdict
+from collections.abc import Collection, Iterator
 from math import inf
 from typing import NamedTuple
 
 from gossipgroups.settings.environment import VARIABLES
 from gossipgroups.testing.history import JobName
 from gossipgroups.testing.hosts import host_of, hosts_of
+from gossipgroups.testing.job_evidence import MIN_FAILURES, JobEvidence
 
 MIN_JOIN_TIME = 3.0
 """Seconds without faults in which coordinators that can meet do so."""
-MIN_WORK_TIME = 1.0
-"""Seconds after which a run of a job counts as work, even if it then raises."""
 
 
 class Vacuity(NamedTuple):
@@ -34,20 +33,19 @@ class VacuityCheck:
 
     def __init__(self, hosts: tuple[str, ...]) -> None:
         self._hosts = hosts
-        self._first_step_at = inf
+        self._first_fault_at, self.last_fault_at = inf, -inf
         self._first_starts: dict[str, float] = {}
         """When each host first tried to start a coordinator."""
         self._start_error: Exception | None = None
         self._have_hosts_met = self._have_workers_met = False
-        self._first_job: JobName | None = None
-        self._has_job_started = False
-        self._job_calls: Counter[JobName] = Counter()
-        self._early_failures: Counter[JobName] = Counter()
-        self._first_failures: dict[JobName, tuple[float, BaseException]] = {}
+        self.jobs: defaultdict[JobName, JobEvidence] = defaultdict(JobEvidence)
+        """What each job has done that a program has offered."""
+        self._waiting_jobs: Collection[JobName] = ()
+        self._are_all_up = False
 
-    def step_applied(self, now: float) -> None:
-        """Record a step, which may be a fault."""
-        self._first_step_at = min(self._first_step_at, now)
+    def fault_applied(self, now: float) -> None:
+        """Record a step that may disturb the programs."""
+        self._first_fault_at, self.last_fault_at = min(self._first_fault_at, now), now
 
     def coordinator_starting(self, host: str, now: float) -> None:
         """Record that a host has tried to start a coordinator."""
@@ -66,21 +64,20 @@ class VacuityCheck:
 
     def job_offered(self, job: JobName) -> None:
         """Record that a program is willing to run a job."""
-        self._first_job = self._first_job or job
+        self.jobs.setdefault(job, JobEvidence())
 
-    def job_started(self) -> None:
-        """Record that a job has got an owner. With named keys, its function may have nothing to do."""
-        self._has_job_started = True
+    def schedule_ended(self, offered: Collection[JobName], *, are_all_up: bool) -> None:
+        """Record the jobs that still have callers. A program may give up on a job that has not started."""
+        self._waiting_jobs, self._are_all_up = offered, are_all_up
 
-    def job_called(self, job: JobName) -> None:
-        """Record a call of a job's function."""
-        self._job_calls[job] += 1
-
-    def job_raised(self, job: JobName, error: BaseException, run_time: float, now: float) -> None:
-        """Record that such a call has raised, and that a retry hides this from the program."""
-        if run_time < MIN_WORK_TIME:
-            self._early_failures[job] += 1
-            self._first_failures.setdefault(job, (now, error))
+    def needs_more_time(self, job: JobName, now: float, *, is_periodic: bool) -> bool:
+        """Return whether a job has not yet shown that it works, but could still prove to be broken."""
+        evidence = self.jobs[job]
+        if not evidence.has_started:
+            return self._can_jobs_start()
+        if evidence.has_only_raised(now):
+            return evidence.failures < MIN_FAILURES and evidence.first_failed_at < self._first_fault_at
+        return is_periodic and not evidence.has_completed and self._first_fault_at == inf
 
     def find_no_cluster(self) -> Vacuity | None:
         """Return the finding that no cluster formed, if the hosts tried to form one."""
@@ -92,28 +89,36 @@ class VacuityCheck:
         text = f"no cluster formed, so nothing was tested: {self._explain_no_cluster()}"
         return Vacuity(text, self._start_error, is_proven=self._had_time_to_meet())
 
-    def findings(self) -> Iterator[Vacuity]:
-        """Yield the reasons why the run has tested nothing."""
+    def findings(self, now: float) -> Iterator[Vacuity]:
+        """Yield the reasons why the run has tested nothing, or has not tested a job."""
         if no_cluster := self.find_no_cluster():
             yield no_cluster
-        # Faults are expected to keep a job with a majority from starting, so they cause no warning.
-        if self._first_job is not None and not self._has_job_started and self._first_step_at == inf:
-            text = (
-                f"{self._first_job} was not tested, because it never started, even without faults; check "
-                "that its majority or min_members fits the hosts, or increase 'within'"
-            )
-            yield Vacuity(text, None, is_proven=True)
-        for job, (failed_at, error) in self._first_failures.items():
-            if self._early_failures[job] == self._job_calls[job]:
+        has_any_started = any(evidence.has_started for evidence in self.jobs.values())
+        for job, evidence in self.jobs.items():
+            is_expected = job in self._waiting_jobs or (not has_any_started and self._first_fault_at == inf)
+            # Faults are expected to keep a job with a majority from starting, so they cause no warning.
+            if not evidence.has_started and is_expected and self._can_jobs_start():
                 text = (
-                    f"{job} was not tested, because each of its runs raised within {MIN_WORK_TIME:g} s; fix "
-                    "the job, or replace the service that it needs with a fake"
+                    f"{job} was not tested, because it never started, even without faults; check that its "
+                    "callers join its group, that its majority or min_members fits the hosts, or increase "
+                    "'within'"
                 )
-                yield Vacuity(text, error, is_proven=failed_at < self._first_step_at)
+                yield Vacuity(text, None, is_proven=True)
+            elif evidence.failures >= MIN_FAILURES and evidence.has_only_raised(now):
+                text = (
+                    f"{job} was not tested, because each of its runs raised, first "
+                    f"{type(evidence.first_error).__name__}; fix the job, or replace the service that it "
+                    "needs with a fake"
+                )
+                is_proven = evidence.first_failed_at < self._first_fault_at
+                yield Vacuity(text, evidence.first_error, is_proven)
+
+    def _can_jobs_start(self) -> bool:
+        return self._first_fault_at == inf or self._are_all_up
 
     def _had_time_to_meet(self) -> bool:
         last_start = max(self._first_starts.get(host, inf) for host in self._hosts)
-        return last_start + MIN_JOIN_TIME <= self._first_step_at
+        return last_start + MIN_JOIN_TIME <= self._first_fault_at
 
     def _explain_no_cluster(self) -> str:
         if self._start_error is not None:
@@ -126,5 +131,5 @@ class VacuityCheck:
                 "them the same cluster name and keys, and either no seeds or simulated hosts as seeds"
             )
         if os.environ.get(variable := VARIABLES["seeds"]):
-            text += f"; simulated programs without a URL read {variable}, so unset it if it names real hosts"
+            text += f"; simulated programs read {variable}, so unset it if it names real hosts"
         return text

@@ -9,7 +9,7 @@ import trio
 
 from gossipgroups import Replies
 from gossipgroups.testing import BadLines, Busy, Crash, Pause, Resume, Schedule, Start, Stop, Wait
-from gossipgroups.testing.cluster import FORMATION_TIME
+from gossipgroups.testing.play import FORMATION_TIME
 from tests.testing.programs import GROUP, LIBRARIES
 
 pytestmark = pytest.mark.parametrize("backend", LIBRARIES)

@@ -2,13 +2,14 @@
 
 import asyncio
 import time
+from contextlib import suppress
 from itertools import count
 
 import pytest
 import trio
 
 import gossipgroups as gg
-from gossipgroups.testing import Crash, Partition, Schedule, Wait, history_of
+from gossipgroups.testing import Crash, Partition, Schedule, Start, Wait, history_of
 
 pytestmark = pytest.mark.long
 
@@ -52,8 +53,12 @@ def job_program(backend, kind, work, *, after=0, **options):
     return blocking_program if backend == "threads" else program
 
 
-def play(program, steps=CRASH, backend="asyncio", **options):
-    Schedule(HOSTS, steps).play(program, backend=backend, always=lambda up: True, within=5, **options)
+def play(program, steps=CRASH, backend="asyncio", within=5, **options):
+    Schedule(HOSTS, steps).play(program, backend=backend, always=lambda up: True, within=within, **options)
+
+
+async def idle(*_):
+    await asyncio.Event().wait()
 
 
 def fail(*item):
@@ -111,8 +116,69 @@ def test_program_may_handle_the_exception_of_a_job_that_is_not_retried():
     assert handled
 
 
-def test_job_that_raises_after_some_work_passes():
-    play(job_program("asyncio", "single", fail, after=2))
+@pytest.mark.parametrize("backend", BACKENDS)
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize(("after", "steps"), [(2, CRASH), (20, ())], ids=["soon", "after the recovery"])
+def test_job_that_always_raises_after_some_work_fails_the_run(backend, kind, after, steps):
+    with pytest.raises(AssertionError, match="each of its runs raised, first ConnectionRefusedError"):
+        play(job_program(backend, kind, fail, after=after), steps, backend, within=after)
+
+
+@pytest.mark.parametrize("within", [0, 3, 4, 5, 8])
+def test_job_that_raises_once_passes_whenever_the_play_ends(within):
+    calls = count()
+    play(job_program("asyncio", "single", lambda: next(calls) or fail(), after=4), (), within=within)
+    assert next(calls) > 1
+
+
+def test_job_that_works_until_a_fault_passes_although_it_raises_ever_after():
+    async def job():
+        await asyncio.sleep(max(0, 6 - time.monotonic()))
+        fail()
+
+    play(program_of(lambda coordinator: gg.run_in_one(coordinator, "workers", job)), (Crash("beta"), Wait(9)))
+
+
+def program_of(*calls):
+    async def program(host):
+        async with gg.get_coordinator() as coordinator:
+            await coordinator.join_group("workers", create=True)
+            await asyncio.gather(*(call(coordinator) for call in calls), idle())
+
+    return program
+
+
+def call_for(key, **options):
+    return lambda coordinator: gg.run_in_one(coordinator, "workers", idle, key=key, **options)
+
+
+@pytest.mark.parametrize("steps", [(), (*CRASH, Start("alpha"))], ids=["no faults", "all hosts return"])
+def test_job_that_never_starts_fails_the_run_beside_one_that_works(steps):
+    with pytest.raises(AssertionError, match="job 'large' of 'workers' was not tested, because it never"):
+        play(program_of(call_for("small"), call_for("large", min_members=4)), steps)
+
+
+def test_job_that_needs_longer_than_the_play_to_start_is_awaited():
+    play(program_of(call_for("quick"), call_for("slow", majority=gg.Majority(3))), (), within=0)
+
+
+def test_program_may_give_up_on_a_job():
+    async def give_up(coordinator):
+        with suppress(TimeoutError):
+            await asyncio.wait_for(call_for("large", min_members=4)(coordinator), 2)
+
+    play(program_of(call_for("small"), give_up), ())
+
+
+def test_endless_series_of_jobs_passes_although_the_latest_have_not_started():
+    async def offer_jobs(coordinator):
+        for number in count():
+            await gg.run_in_one(
+                coordinator, "workers", lambda: asyncio.sleep(0), key=f"{coordinator.member_id} {number}"
+            )
+            await asyncio.sleep(0.5)
+
+    play(program_of(offer_jobs), ())
 
 
 def test_job_that_raises_only_after_a_fault_causes_a_warning():
@@ -145,10 +211,6 @@ def member_program(url, delays=None, **options):
             await asyncio.Event().wait()
 
     return program
-
-
-async def idle(coordinator):
-    await asyncio.Event().wait()
 
 
 @pytest.mark.parametrize("steps", [(), CRASH], ids=["no faults", "crash"])

@@ -26,7 +26,8 @@ from gossipgroups.testing import (
     Stop,
     Wait,
 )
-from gossipgroups.testing.cluster import FORMATION_TIME, Cluster
+from gossipgroups.testing.cluster import Cluster
+from gossipgroups.testing.play import FORMATION_TIME
 from sims.ageing.coordinators import age_coordinators
 from sims.ageing.past import draw_past
 from sims.jobs.requests.ledger import HOSTS, TIMEOUT, Ledger

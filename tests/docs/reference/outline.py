@@ -65,8 +65,10 @@ PAGES = (
         "Testing API",
         "gossipgroups.testing",
         {
-            "Property tests": "Schedule strategies.schedules strategies.PATIENT history_of NotSimulated",
-            "Steps": "Wait Stop Crash Start Pause Busy Resume Partition Cut Heal BadLines Step",
+            "Property tests": "Schedule strategies.schedules strategies.PATIENT RunningHosts history_of "
+            "NotSimulated",
+            "Steps": "Wait Tick Stop Crash Off Start Pause Busy Resume Cordon Uncordon Partition Cut Heal "
+            "BadLines Step Cluster",
             "The network": "SimulatedNetwork Line Latency Constant Uniform Exponential LogNormal Recorded",
             "Stand-ins for RPC clients": "rpc.call rpc.call_blocking",
         },
@@ -75,12 +77,12 @@ PAGES = (
 
 NOT_CONSTRUCTED = {
     *("BackgroundJob", "BlockingCoordinator", "BlockingEventStream", "Connection", "Coordinator"),
-    *("EventStream", "Latency", "Membership", "Request", "Status", "ViewStream"),
+    *("Cluster", "EventStream", "Latency", "Membership", "Request", "RunningHosts", "Status", "ViewStream"),
 }
 """Classes whose constructor is left out, because only the library calls it. The same holds for errors."""
 
-WITHOUT_MEMBERS = {"Coordinator", "Constant", "Exponential", "LogNormal", "Recorded", "Uniform"}
-"""Classes whose members mirror those of another class."""
+WITHOUT_MEMBERS = {"Cluster", "Coordinator", "Constant", "Exponential", "LogNormal", "Recorded", "Uniform"}
+"""Classes whose members mirror those of another class, or whose docstring lists the public ones."""
 
 WITHOUT_FIELDS = {"Config"}
 """Classes whose fields have a table elsewhere: `tests/docs/config_table.py` writes it."""
