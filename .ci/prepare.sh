@@ -29,7 +29,7 @@ install_tox() {
     # shellcheck source=/dev/null
     source "$scratch/venv/bin/activate"
     # With uv, the environments take a fraction of pip's CPU time.
-    python -m pip install tox tox-uv
+    python -m pip install --constraint constraints.txt tox tox-uv
 }
 
 # Installs Chromium, the network namespace tools, faketime, Prometheus and HAProxy, if they are missing.

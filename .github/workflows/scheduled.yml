@@ -30,7 +30,7 @@ jobs:
           apt-get update -q
           apt-get install -qy --no-install-recommends \
             chromium chromium-driver faketime iproute2 nftables
-      - run: pip install tox
+      - run: pip install --constraint constraints.txt tox
       - run: tox -e search -- 5h
         env:
           GOSSIPGROUPS_NETWORKS: required
