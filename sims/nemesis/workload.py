@@ -318,7 +318,7 @@ class Workload(ABC):
             options["majority"] = gossipgroups.Majority(
                 settings.max_callers, settings.lease, settings.cleanup
             )
-        await self.call_job(job, key=job, retry=True, **options)  # the old release needs `retry`
+        await self.call_job(job, key=job, **options)
         self.journal.write("drained", job=job)
         self._drained[job].set()
 

@@ -16,7 +16,6 @@ from gossipgroups.cli.check.ports import PublishedPort, diagnose_ports
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.registers import NodeRegister
 from gossipgroups.protocol.status import Status
-from gossipgroups.protocol.versions import OLDEST_PROTOCOL
 from tests.cli.checking import check
 from tests.support.local_socket import wait_for_local_socket
 from tests.support.waiting import LIMIT, address_of, free_port
@@ -88,13 +87,11 @@ def test_open_port_is_wrong_unless_its_program_has_asked_for_it(coordinator, mar
     assert [each for each in ("wrong", "note") if "keys" in found[each]] == [level]
 
 
-@pytest.mark.parametrize(
-    ("release", "outcome"), [({"protocols": OLDEST_PROTOCOL}, Tcp.ACCEPTED), ({}, Tcp.REFUSED)]
-)
-def test_open_port_is_not_wrong_without_evidence_of_an_accident(release, outcome):
-    node = NodeRegister(bytes(8), 0, Status.ALIVE, LOOPBACK, "host", key_ids=KEY.packed_id, **release)
+def test_open_port_is_not_wrong_if_it_accepts_no_connection():
+    node = NodeRegister(bytes(8), 0, Status.ALIVE, LOOPBACK, "host", key_ids=KEY.packed_id)
     port = PublishedPort("agents", "alpha", node, Address("10.0.0.1", 8000), is_failing=False)
-    assert Level.WRONG not in {finding.level for finding in diagnose_ports([port], {port.address: outcome})}
+    findings = diagnose_ports([port], {port.address: Tcp.REFUSED})
+    assert Level.WRONG not in {finding.level for finding in findings}
 
 
 def test_no_ports_leaves_the_members_servers_alone(coordinator):

@@ -71,7 +71,7 @@ def test_busy_process_stays(checker):
 
 @pytest.mark.parametrize("old", [set(), {0, 1}], ids=["no old node", "two old peers"])
 def test_process_that_becomes_busy_just_after_a_queue_stays(old):
-    """Its suspicion starts slow, so its first busy report must have a number that 0.12.0 does not ignore."""
+    """Its suspicion starts slow, which must not hide the first report that it is busy."""
     for seed in SEEDS:
         cluster = mixed(seed, old, RELIABLE_REPORTS)
         simulation, member = cluster.simulation, cluster.member

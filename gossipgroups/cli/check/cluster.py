@@ -14,7 +14,6 @@ from gossipgroups.cli.check.contacts import (
 from gossipgroups.cli.check.findings import Cause, Finding, Level, error, good, note
 from gossipgroups.cli.check.questions import ProbeKind
 from gossipgroups.cli.check.running import NodeReport, unreachable
-from gossipgroups.discovery.doors import door_port
 from gossipgroups.errors import describe_outdated, name_list
 from gossipgroups.protocol.ids import WILDCARD_ID, Address, NodeId
 from gossipgroups.protocol.keys import PLAIN
@@ -141,20 +140,6 @@ def diagnose_listeners(outcomes: Mapping[NodeRegister, Tcp]) -> Iterator[Finding
             )
     if set(outcomes.values()) == {Tcp.ACCEPTED}:
         yield good(Cause.TCP, f"TCP reaches the {len(outcomes)} process(es) tested")
-
-
-def diagnose_doors(replied: Iterable[Address], snapshot: Snapshot, cluster: str) -> Iterator[Finding]:
-    """Report nodes of the previous release, if the seeds that have `replied` are all doors."""
-    # until 0.12.0, which knows no doors
-    live = (node for node in snapshot.registers.values() if node.status.live)
-    old = tuple(sorted(node.name for node in live if node.version < PROTOCOL))
-    if old and {seed.port for seed in replied} == {door_port(cluster)}:
-        yield error(
-            Cause.VERSION,
-            f"no seed has a fixed port, but an older release needs one, and runs on {name_list(old)}. After "
-            "a restart, such a node cannot join, or runs the jobs twice: restore the daemons or "
-            "GOSSIPGROUPS_BIND until every process is upgraded",
-        )
 
 
 def diagnose_state(snapshot: Snapshot, settings: ProbeSettings) -> Iterator[Finding]:

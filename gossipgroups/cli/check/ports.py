@@ -18,7 +18,6 @@ from gossipgroups.protocol.keys import PLAIN, unpack_key_ids
 from gossipgroups.protocol.registers import NodeRegister
 from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.protocol.status import Status
-from gossipgroups.protocol.versions import OLDEST_PROTOCOL
 
 _FAULTS = {
     Tcp.SILENT: ("times out", "A firewall probably drops it: allow TCP to that port"),
@@ -52,9 +51,7 @@ class PublishedPort(NamedTuple):
     @property
     def is_open_by_accident(self) -> bool:
         """Whether it is open despite a key, although its program has not asked for that."""
-        # until 0.12.0, whose `admit_anyone` publishes nothing
-        can_state_purpose = self.node.version != OLDEST_PROTOCOL
-        return self.is_open_despite_key and can_state_purpose and not self.is_open_on_purpose
+        return self.is_open_despite_key and not self.is_open_on_purpose
 
 
 def find_published_ports(snapshot: Snapshot, states: Iterable[Mapping[str, Any]]) -> list[PublishedPort]:
@@ -126,8 +123,7 @@ def _diagnose_open_ports(
                 f"add the capability {OPEN!r}: True if it is meant to be open",
             )
         else:
-            advice = "Unless it is meant to be open, restart a server of 0.12.0 that started with 'plain'"
-            yield note(Cause.KEYS, f"{text}. {advice}")
+            yield note(Cause.KEYS, f"{text}. Unless it is meant to be open, seal it with Server or ServerTLS")
 
 
 def _listed(ports: Iterable[PublishedPort]) -> str:

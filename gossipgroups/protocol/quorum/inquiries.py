@@ -194,5 +194,5 @@ class Inquiries:
         self._is_answered |= vouches or not self._open
         new_until = self._new_until if self._founding.is_founded else inf
         self._new_until = min(new_until, now + NEW_PERIODS * self._period)
-        if is_founded or vouches:  # until 0.12.0, which can only vouch
+        if is_founded:
             self._founding.on_word()

@@ -132,7 +132,7 @@ BUGS = {
         "cold start of one side of a tie",
         "overlap",
         Inquiries._on_whole_list,
-        "if is_founded or vouches:",
+        "if is_founded:",
         "if True:",
     ),
     "the wait for a silent minority is skipped": (

@@ -12,7 +12,6 @@ from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.quorum.lease import LEASE_PERIODS
 from gossipgroups.protocol.registers import MembershipRegister, NodeRegister, make_node_id
 from gossipgroups.protocol.status import Status
-from gossipgroups.protocol.versions import OLDEST_PROTOCOL
 from gossipgroups.protocol.wire.seal import make_seal
 from gossipgroups.transport.udp.advertise import is_translated
 
@@ -74,13 +73,6 @@ def test_worker_behind_the_same_address_must_ack_like_any_other():
 
 def test_lost_process_does_not_divide_the_vote_of_an_ordinary_host():
     assert standing_of(1, "112", {1, 2}, is_forwarded=False) == (True, True)
-
-
-def test_random_bit_of_the_previous_release_is_no_flag():
-    node_id = make_node_id(Random(0), 0, 0, is_listener_marked=False, is_forwarded=True)
-    fields = node_id, 0, Status.ALIVE, Address("10.0.0.1", 1), "a"
-    assert NodeRegister(*fields).is_forwarded
-    assert not NodeRegister(*fields, OLDEST_PROTOCOL).is_forwarded
 
 
 @pytest.mark.parametrize(
