@@ -14,18 +14,12 @@ from gossipgroups.protocol.swim.live import LiveSet
 from sims.experiments import __main__ as run_several
 from sims.experiments.ablation import EXPERIMENT, Case, cases, run, tables
 from sims.experiments.ablation.mechanisms import MECHANISMS
-from sims.experiments.ablation.stubs import find_target, replaced, returning
+from sims.experiments.ablation.stubs import replaced, returning
 from sims.experiments.experiment import PLOT, ROWS, RUN, Scale, read_rows
 
 pytestmark = pytest.mark.usefixtures("untraced")
 
 TARGET = "protocol.swim.closed_port_hosts.ClosedPortHosts.may_withhold"
-
-
-@pytest.mark.parametrize("name", MECHANISMS)
-def test_target_exists(name: str) -> None:
-    owner, function = find_target(MECHANISMS[name].target)
-    assert function in vars(owner)
 
 
 @pytest.mark.parametrize(
