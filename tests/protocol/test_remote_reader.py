@@ -64,7 +64,7 @@ def test_observer_learns_dead_nodes_and_their_ages(count: int, loss: float) -> N
     seen = {info.name for info in Snapshot().next(observer.state, 0).nodes()}
     assert seen == {"seed"} | {f"gone-{number}" for number in range(count)[-MAX_GONE:]}
     if count:
-        changed_at = observer.state.sightings.changed_at[NodeId(count.to_bytes(8, "big"))]
+        changed_at = observer.state.status_changed_at[NodeId(count.to_bytes(8, "big"))]
         assert changed_at == pytest.approx(99.0, abs=1.0), "ages are in whole seconds"
 
 

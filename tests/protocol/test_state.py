@@ -80,7 +80,7 @@ def _observable_state(state: State) -> tuple[object, ...]:
     replica, live = state.replica, state.live
     return (
         *(replica.by_hash, replica.compared, replica.tree.root, replica.tree.buckets, replica.changes),
-        *(replica.nodes, replica.records, replica.over_limit, state.sightings.changed_at),
+        *(replica.nodes, replica.records, replica.over_limit, state.status_changed_at),
         *(live.ids, live.suspects, live.digest, live.version),
         *(state.events, state.nodes_changed, state.views.digests, state.views.touched, len(state.tombstones)),
     )
