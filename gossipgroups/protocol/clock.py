@@ -8,12 +8,26 @@ instead of raising false suspicions.
 """
 
 from math import ceil, inf, nan, nextafter
+from typing import NamedTuple
 
 COALESCING_THRESHOLD = 2.5
 """Only wake-ups beyond this multiple of the slack are coalesced. Nearer ones serve work in progress."""
 
 NO_REQUEST = (nan, 0.0)
 """Sentinel that invalidates the cached wake-up, because NaN compares unequal to every time."""
+
+
+class Pause(NamedTuple):
+    """What a node has noticed of its own pauses since its jobs last took this record."""
+
+    stalled_seconds: float = 0.0
+    is_absence: bool = False
+    """Whether a stall or a suspension was long enough for all peers to have been replaced."""
+    was_declared_dead: bool = False
+    """Whether it has learnt of its own death. That news can follow some turns after the stall."""
+
+
+NO_PAUSE = Pause()
 
 
 class StallClock:

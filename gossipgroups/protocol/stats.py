@@ -115,8 +115,6 @@ class Stats:
     """Number of times that this node refuted a suspicion or death report."""
     deaths: int = 0
     """Number of times that this node learnt that it had been declared dead."""
-    absences: int = 0
-    """Stalls and suspensions that were long enough for all peers to have been replaced."""
     suspicions: int = 0
     """Number of times that this node marked a peer as suspect."""
     asks: Counter[str] = field(default_factory=Counter)

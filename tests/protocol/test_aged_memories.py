@@ -188,7 +188,7 @@ def test_doubts_after_an_absence():
     cluster.simulation.suspend(cluster.seed)
     cluster.simulation.advance(2 * deadline)
     cluster.simulation.resume(cluster.seed)
-    cluster.wait(lambda: node.stats.absences == 1, "the return")
+    cluster.wait(lambda: node.take_pause().is_absence, "the return")
     cluster.wait(lambda: node._clock.now > node._hearsay._doubt_until, "the expiry", within=5 * deadline)
     cluster.do_ordinary_work()
 
