@@ -1,12 +1,12 @@
 """The results of the quorum rules: what a node's jobs may do, and what an operator must know."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from math import inf
 from types import MappingProxyType
 from typing import NamedTuple
 
 from gossipgroups.protocol.ids import Address, NodeId
-from gossipgroups.protocol.stats import Votes
+from gossipgroups.protocol.stats import NodeOnHost, Votes
 
 type ClaimRecords = Mapping[str, bytes]
 """A node's encoded claims, by job id."""
@@ -104,3 +104,24 @@ class QuorumReport(NamedTuple):
     """When the claims of absent workers end, on the node's clock. It is infinite while jobs wait."""
     timed_out: tuple[Absence, ...] = ()
     """The workers whose claims `Config.doubt_timeout` has ended most recently."""
+
+    def to_votes(self, doubt_timeout: float | None) -> Votes:
+        """Return the summary that metrics and commands show."""
+        tally = self.tally
+        seeds = self.awaited_seeds if self.has_jobs else None
+        is_holding = -inf < self.held_until < inf
+        votes = Votes(
+            is_waiting=self.is_waiting,
+            has_jobs=self.has_jobs,
+            voters=tally.voters,
+            reached=tally.reached,
+            absent=names_and_hosts(tally.absent),
+            outvoted=names_and_hosts(one for one in tally.absent if one.is_worker and is_holding),
+            doubt_timeout=doubt_timeout,
+        )
+        return votes if seeds is None else seeds.add_to(votes)
+
+
+def names_and_hosts(nodes: Iterable[Absence]) -> tuple[NodeOnHost, ...]:
+    """Return the name and the host of each node, sorted."""
+    return tuple(sorted((node.name, node.address.host) for node in nodes))

@@ -1,4 +1,4 @@
-"""Logs why a node's jobs wait, and publishes that in its statistics. No line concerns a single job."""
+"""Logs why a node's jobs wait. No line concerns a single job."""
 
 import logging
 from collections.abc import Iterable
@@ -11,9 +11,9 @@ from gossipgroups.process.logs import logger
 from gossipgroups.protocol.ids import CLAIM_GROUPS
 from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.quorum.lease import LEASE_PERIODS
-from gossipgroups.protocol.quorum.standing import Absence, QuorumReport
+from gossipgroups.protocol.quorum.standing import Absence, QuorumReport, names_and_hosts
 from gossipgroups.protocol.state import State
-from gossipgroups.protocol.stats import NodeOnHost, Votes
+from gossipgroups.protocol.stats import Votes
 
 WARNING_PERIODS = 5
 """Probe periods after which a wait becomes a warning. A pair waits harmlessly in each short outage."""
@@ -53,16 +53,12 @@ class QuorumLog:
         self._warn_alone_at = inf
         self._has_warned_alone = False
 
-    def report(self, node: Node, now: float) -> None:
+    def report(self, node: Node, votes: Votes, now: float) -> None:
         """Log what has changed or is due. A node that waits has a turn at least once in each probe period."""
         report, before = node.quorum.report, self._report
-        is_idle = report is before and now < min(self._warn_at, self._advise_at, self._warn_alone_at)
-        if is_idle or not node.state.own.status.live:
+        if report is before and now < min(self._warn_at, self._advise_at, self._warn_alone_at):
             return
         self._report = report
-        votes = _votes_of(report, self._config)
-        if votes != node.stats.votes:  # the live page compares identities
-            node.stats.votes = votes
         has_lost_lease = before.has_lease and not report.has_lease
         if has_lost_lease:
             self._log_lease_end(votes)
@@ -96,7 +92,7 @@ class QuorumLog:
             "%(seconds)g s has passed. Their jobs start elsewhere, and run twice if those nodes are "
             "only cut off",
             coordinator=self._name,
-            nodes=describe_nodes(_on_hosts(nodes)),
+            nodes=describe_nodes(names_and_hosts(nodes)),
             seconds=self._config.doubt_timeout,
         )
 
@@ -137,7 +133,7 @@ class QuorumLog:
                 "coordinator %(coordinator)r has lost %(nodes)s. Unless those nodes return, their jobs move "
                 "in %(seconds)g s, when they can no longer be running them",
                 coordinator=self._name,
-                nodes=describe_nodes(_on_hosts(new)),
+                nodes=describe_nodes(names_and_hosts(new)),
                 seconds=round(min(report.held_until - now, inf if limit is None else limit), 1),
             )
 
@@ -172,26 +168,6 @@ class QuorumLog:
                     coordinator=self._name,
                     more=TWO_HOSTS_ADVICE,
                 )
-
-
-def _votes_of(report: QuorumReport, config: Config) -> Votes:
-    tally = report.tally
-    seeds = report.awaited_seeds if report.has_jobs else None
-    is_holding = -inf < report.held_until < inf
-    votes = Votes(
-        is_waiting=report.is_waiting,
-        has_jobs=report.has_jobs,
-        voters=tally.voters,
-        reached=tally.reached,
-        absent=_on_hosts(tally.absent),
-        outvoted=_on_hosts(one for one in tally.absent if one.is_worker and is_holding),
-        doubt_timeout=config.doubt_timeout,
-    )
-    return votes if seeds is None else seeds.add_to(votes)
-
-
-def _on_hosts(nodes: Iterable[Absence]) -> tuple[NodeOnHost, ...]:
-    return tuple(sorted((node.name, node.address.host) for node in nodes))
 
 
 def _shares_job_with_other_host(state: State) -> bool:
