@@ -101,7 +101,7 @@ class Server(uvicorn.Server):
 
     Raises:
         InvalidValue: An argument is invalid, or uvicorn lacks one of the undocumented parts that this class
-            extends. `serve` may raise that too, before it listens. uvicorn 0.34 and 0.58 are tested.
+            extends. `serve` may raise that too, before it listens. uvicorn 0.34 and 1.0 are tested.
             `serve` also raises it if the coordinator has a key, and `config` has a certificate, which would
             replace the check of that key. Call `admit_anyone`, or set `ssl_cert_reqs=ssl.CERT_REQUIRED`.
 

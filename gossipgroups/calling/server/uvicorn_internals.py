@@ -1,6 +1,6 @@
 """Every use of uvicorn's undocumented attributes, and the check that they still exist.
 
-`Server` also overrides the methods in `HOOKS`. uvicorn 0.34 to 0.58 have all of these.
+`Server` also overrides the methods in `HOOKS`. uvicorn 0.34 to 1.0 have all of these.
 """
 
 from collections.abc import Awaitable, Callable, Collection
@@ -70,7 +70,7 @@ def hide_concurrency_limit(server: uvicorn.Server) -> None:
         unlimited.limit_concurrency = None
         return create_protocol(config=unlimited, **options)
 
-    server.config.http_protocol_class = create_unlimited  # type: ignore[assignment]
+    server.config.http_protocol_class = create_unlimited
 
 
 def alpn_protocols_of(server: uvicorn.Server) -> list[str]:
@@ -81,7 +81,7 @@ def alpn_protocols_of(server: uvicorn.Server) -> list[str]:
 def wrap_protocols(server: uvicorn.Server, wrap: Callable[[Any], Any]) -> None:
     """Give each connection of a starting server `wrap`'s result, instead of uvicorn's own protocol."""
     create_protocol: Any = server.config.http_protocol_class
-    server.config.http_protocol_class = lambda **options: wrap(create_protocol(**options))  # type: ignore[assignment]
+    server.config.http_protocol_class = lambda **options: wrap(create_protocol(**options))
 
 
 def replace_lifespan(server: uvicorn.Server, state: dict[str, Any]) -> None:
