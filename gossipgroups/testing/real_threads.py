@@ -35,6 +35,8 @@ class RealThreads(trio.abc.Instrument):
         self.awaited: threading.Thread | None = None
         """The thread that is keeping the run waiting."""
         self.has_given_up = False
+        self.is_installed = False
+        """Whether trio calls this instrument, as it does once an async program has used a thread."""
         self._abort = abort
         self._held = python_internals.new_lock()  # for sleeping, because `time.sleep` may be simulated
         self._held.acquire()
@@ -51,6 +53,7 @@ class RealThreads(trio.abc.Instrument):
             self._threads[thread] = None
             if trio.lowlevel.in_trio_run():
                 trio.lowlevel.add_instrument(self)
+                self.is_installed = True
 
     def after_task_step(self, task: trio.lowlevel.Task) -> None:
         """Wait after the step of a trio program. `VirtualLoop` does so after each callback."""

@@ -11,6 +11,7 @@ from types import FrameType
 import trio
 
 from gossipgroups.process.logs import error_hook
+from gossipgroups.testing.node_turns import SimulatedTurns
 from gossipgroups.testing.threads import python_internals, turns
 from gossipgroups.testing.threads.turns import NotSimulated, VirtualThread, VirtualTime, clock_offset
 
@@ -118,6 +119,8 @@ def _task_of(frame: FrameType | None) -> int | None:
     """Return a number that identifies the trio task on this stack, unless it is the test's own."""
     outermost = None
     while frame and frame.f_code is not trio.run.__code__:
+        if frame.f_code is SimulatedTurns.run_directly.__code__:  # it may be stuck in a program's log handler
+            return id(frame)
         if frame.f_code.co_flags & inspect.CO_COROUTINE:
             outermost = frame
         frame = frame.f_back

@@ -5,10 +5,12 @@ packet loss, which the protocol tolerates.
 """
 
 import socket
+from collections.abc import Callable
 from functools import lru_cache
 from typing import Protocol
 
 from gossipgroups.protocol.ids import Address
+from gossipgroups.transport.turns import Turns
 
 MAX_BATCH = 1024
 """Limit on datagrams or closed-port reports per call, so that a flood cannot starve timers."""
@@ -61,6 +63,9 @@ class Datagrams(Protocol):
         May wake spuriously. Raises `trio.ClosedResourceError` if the socket is or becomes closed, and
         `trio.BusyResourceError` if another task is already waiting.
         """
+
+    def schedule_turns(self, turn: Callable[[], float], slack: float) -> Turns:
+        """Return the scheduler of the node that reads this socket. It may delay turns by `slack` seconds."""
 
     def close(self) -> None:
         """Close the socket and interrupt a pending `readable`. Idempotent."""

@@ -8,12 +8,15 @@ import errno
 import socket
 import struct
 import sys
+from collections.abc import Callable
 
 import trio
 
 from gossipgroups.process.clocks import monotonic
 from gossipgroups.process.inherited_sockets import close_in_child
+from gossipgroups.process.loop import current_loop
 from gossipgroups.protocol.ids import Address
+from gossipgroups.transport.turns import SharedTurns, Turns
 from gossipgroups.transport.udp.interface import MAX_BATCH, QUOTED, RECEIVE_BUFFER, numeric
 from gossipgroups.transport.udp.send_reserve import SendReserve
 
@@ -123,6 +126,10 @@ class KernelDatagrams:
             raise trio.ClosedResourceError("the socket was closed")
         await trio.lowlevel.wait_readable(descriptor)
         self.woken = True
+
+    def schedule_turns(self, turn: Callable[[], float], slack: float) -> Turns:  # noqa: D102
+        loop = current_loop.get()
+        return Turns(self, turn) if loop is None else SharedTurns(loop, self, turn, slack)
 
     def close(self) -> None:  # noqa: D102
         descriptor = self._socket.fileno()
