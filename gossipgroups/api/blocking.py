@@ -41,7 +41,7 @@ from gossipgroups.settings.environment import default_member_id
 from gossipgroups.settings.parsing import parse_duration
 from gossipgroups.settings.precedence import resolve_settings
 from gossipgroups.settings.url import SeedList
-from gossipgroups.transport.network import KERNEL, current_network, may_block
+from gossipgroups.transport.network import may_block
 
 _READ_IT_FIRST = "await the request, or call get() in a thread, and use its result"
 
@@ -651,13 +651,7 @@ def get_coordinator(
 
         asyncio.run(main())
     """
-    resolved = resolve_settings(
-        url,
-        {"seeds": () if callable(seeds) else seeds},
-        config=config,
-        # A simulation must replay in any shell. Without a URL, variables are its only way to give settings.
-        reads_environment=url is None or current_network.get() is KERNEL,
-    )
+    resolved = resolve_settings(url, {"seeds": () if callable(seeds) else seeds}, config=config)
     resolved.url.check_options()
     name = default_member_id() if member_id is None else member_id
     settings = settings_of(resolved, name, lease, in_a_thread(seeds) if callable(seeds) else None)

@@ -355,7 +355,6 @@ async def open_coordinator(  # noqa: PLR0913  (only one is positional)
                 },
                 config=config,
                 defaults={} if seeds is None else {"bind": "127.0.0.1:0"},
-                reads_environment=current_network.get() is KERNEL,  # a simulation must replay in any shell
             ),
             member_id,
             lease,

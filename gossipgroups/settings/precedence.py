@@ -35,7 +35,6 @@ def resolve_settings(
     config: Config | None = None,
     defaults: Mapping[str, object] = MappingProxyType({}),
     skip: Collection[str] = (),
-    reads_environment: bool = True,
     is_strict: bool = True,
 ) -> Resolved:
     """Combine the settings. Raises `InvalidValue` or `LimitExceeded`.
@@ -46,7 +45,6 @@ def resolve_settings(
         config: Takes the place of the preset.
         defaults: Replace those of `GossipUrl`.
         skip: Settings whose variables do not apply.
-        reads_environment: Whether any variable applies.
         is_strict: Whether a misnamed variable for the keys, the seeds or the cluster's name is an error.
     """
     text = "gossip://" if url is None else url
@@ -55,12 +53,11 @@ def resolve_settings(
         given["seeds"] = ",".join(parse_seeds(given["seeds"])) or ()
     explicit = parse_url(text, given)
     overridden = explicit.stated.union(skip)
-    variables = read_environment(skip=overridden) if reads_environment else {}
+    variables = read_environment(skip=overridden)
     unstated = {name: value for name, value in defaults.items() if name not in explicit.stated}
     combined = parse_url(text, {**given, **unstated, **variables})
-    if reads_environment:
-        check_unread_variables(url, combined, overridden, is_strict=is_strict)
-        _warn_if_keys_are_disabled(explicit)
+    check_unread_variables(url, combined, overridden, is_strict=is_strict)
+    _warn_if_keys_are_disabled(explicit)
     if "advertise" in variables:
         _check_advertised_port(combined.bind, variables["advertise"])
     return Resolved(combined, _make_config(combined, config, variables))

@@ -138,12 +138,7 @@ def test_plain_that_overrides_the_variable_causes_a_warning(value, warns, caplog
     assert "secret.keys" not in caplog.text
 
 
-async def test_variables_stay_out_of_simulations_unless_they_are_the_only_source(autojump_clock):
-    with SimulatedNetwork(hosts=["a"]):
-        with variables(seeds="", bind="127.0.0.9:1", keys="/no/such/file", cluster_name="x", fanout="7"):
-            assert get_coordinator("gossip://")._settings.config == Config()
-            assert coordination.get_coordinator("gossip://", b"a")._coordinator._settings.config == Config()
-            async with open_coordinator("a") as coordinator:
-                assert coordinator._handle.settings.config == Config()
-        with variables(cluster="shop"):
-            assert get_coordinator()._settings.cluster == "shop"
+def test_variables_apply_to_the_tooz_driver_in_a_simulation():
+    """tests/testing/test_alike.py covers the other interfaces."""
+    with SimulatedNetwork(hosts=["a"]), variables(fanout="7"):
+        assert coordination.get_coordinator("gossip://", b"a")._coordinator._settings.config.fanout == 7
