@@ -12,6 +12,7 @@ from typing import Any
 import trio
 
 from gossipgroups.api.exit import Exit, current_exit
+from gossipgroups.api.interruption import Unwind
 from gossipgroups.api.termination import simulated_stopper
 from gossipgroups.process.logs import error_hook, warning_hook
 from gossipgroups.settings.environment import simulated_member_id
@@ -172,8 +173,8 @@ class Process:
             self._main.shield = any(map(is_custom_handler, self.signal_handlers.values()))
         return previous
 
-    def interrupt(self, unwind: Callable[[], BaseException]) -> None:
-        """Cancel an async program, or raise the result of `unwind` in a main thread."""
+    def interrupt(self, blocks: list[Callable[[], object]], unwind: Unwind) -> None:
+        """Cancel asyncio's main task or trio's `blocks`, or raise the result of `unwind` in a main thread."""
         self._was_interrupted = True
         if isinstance(self.loop, ThreadedProgram):
             self.loop.interrupt(unwind)
@@ -181,7 +182,8 @@ class Process:
             self.loop.cancel_main_task()
             unwind()
         else:
-            self._main.cancel()
+            for cancel in blocks or [self._main.cancel]:
+                cancel()
             unwind()
 
     def kill(self) -> None:

@@ -10,6 +10,7 @@ from typing import Any, Protocol
 import trio
 
 from gossipgroups.api.exit import Wait
+from gossipgroups.api.interruption import Unwind
 from gossipgroups.api.stop_steps import Stop, Stopper
 from gossipgroups.process.futures import wait_for
 
@@ -24,7 +25,7 @@ class Stoppable(Protocol):
     def handler_of(self, number: int) -> object: ...  # noqa: D102
     def set_signal_handler(self, number: int, handler: Any) -> Any: ...  # noqa: D102
     def start_daemon(self, function: Callable[[], Any]) -> None: ...  # noqa: D102
-    def interrupt(self, unwind: Callable[[], BaseException]) -> None: ...  # noqa: D102
+    def interrupt(self, blocks: list[Callable[[], object]], unwind: Unwind) -> None: ...  # noqa: D102
     def kill(self) -> None: ...  # noqa: D102
 
 
@@ -64,7 +65,8 @@ class SimulatedStopper(Stopper):
         self._process.start_daemon(take_steps)
 
     def _interrupt(self, stop: Stop) -> None:
-        self._process.interrupt(partial(self.unwind, stop))
+        blocks = [holder.cancel for holder in self._holders if holder.cancel is not None]
+        self._process.interrupt(blocks, partial(self.unwind, stop))
 
     def _report_overrun(self, seconds: float) -> None:
         super()._report_overrun(seconds)
