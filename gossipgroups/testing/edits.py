@@ -15,14 +15,18 @@ from gossipgroups.testing.schedule import Schedule
 from gossipgroups.testing.steps import (
     BadLines,
     Busy,
+    Cordon,
     Crash,
     Cut,
+    Off,
     Partition,
     Pause,
     Resume,
     Start,
     Step,
     Stop,
+    Tick,
+    Uncordon,
     Wait,
 )
 
@@ -156,6 +160,8 @@ def _milder_form(step: Step | None) -> Step | None:
         return Crash(step.host)
     if isinstance(step, BadLines) and step.loss and step.latency:
         return BadLines(latency=step.latency)
+    if isinstance(step, Tick) and step.early:
+        return Tick()
     return None
 
 
@@ -202,8 +208,8 @@ def _use_first_hosts(targets: Sequence[str], draft: Draft) -> Draft:
 
     def rename_in(step: Step | None) -> Step | None:
         match step:
-            case Crash(host) | Stop(host) | Start(host) | Pause(host) | Busy(host) | Resume(host):
-                return replace(step, host=rename(host))
+            case Crash() | Stop() | Start() | Off() | Pause() | Busy() | Resume() | Cordon() | Uncordon():
+                return replace(step, host=rename(step.host))
             case Cut(source, target):
                 return Cut(rename(source), rename(target))
             case Partition(hosts):

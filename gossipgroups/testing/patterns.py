@@ -4,7 +4,7 @@ from collections.abc import Callable, Collection, Sequence
 from random import Random
 
 from gossipgroups.testing.hosts import host_of
-from gossipgroups.testing.steps import BadLines, Busy, Crash, Partition, Pause, Start, Step, Stop
+from gossipgroups.testing.steps import BadLines, Busy, Crash, Partition, Pause, Start, Step, Stop, Tick
 
 Range = tuple[float, float]
 """A start and a width, in seconds."""
@@ -28,6 +28,10 @@ HANG_WAITS = ((5, 1), (1, 10))
 """Ranges of the time for which a program hangs before its machine reboots."""
 SILENCE_WAITS = ((10, 20),)
 """Ranges of the time for which a host is silent, so that buffers fill and timeouts expire."""
+EARLY_WAITS = ((0, 0.5), (0, 3))
+"""Ranges of the time from a fault to a tick. The owner prepares a run in the last half second."""
+RUN_WAITS = ((0, 0.1), (0, 1), (0, 1), (0, 3), (0, 10))
+"""Ranges of the time from a tick to a fault, for short and long runs."""
 WAIT_DIGITS = 4
 """The decimal places of a delay."""
 
@@ -44,6 +48,22 @@ def draw_wait(rng: Random, ranges: Sequence[Range]) -> float:
     """Draw one of the ranges, and one of a thousand positions in it."""
     start, width = rng.choice(ranges)
     return round(start + width * rng.randrange(1000) / 1000, WAIT_DIGITS)
+
+
+def add_tick(rng: Random, actions: Actions) -> Actions:
+    """Usually add a `Tick`, so that the first fault meets a tick that is due or running, or all precede it.
+
+    A pattern keeps its timing. There is no second `Tick`, which would make the clocks jump in mid-play.
+    """
+    first_wait, *rest = actions
+    return rng.choice(
+        [
+            actions,
+            [*actions, Tick()],
+            [first_wait, Tick(early=draw_wait(rng, EARLY_WAITS)), *rest],
+            *[[first_wait, Tick(), draw_wait(rng, RUN_WAITS), *rest]] * 3,
+        ]
+    )
 
 
 class Patterns:

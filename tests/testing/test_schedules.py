@@ -39,6 +39,7 @@ from gossipgroups.testing import (
     Start,
     Step,
     Stop,
+    Tick,
     Wait,
 )
 from gossipgroups.testing.cluster import Cluster
@@ -220,7 +221,7 @@ def test_schedule_repr_round_trips(schedule: Schedule) -> None:
 
 @given(schedules(HOSTS, faults=[Crash, Pause], spare=["one"], most=3))
 def test_schedules_contain_only_requested_faults_and_recoveries(schedule: Schedule) -> None:
-    steps = [step for step in schedule.steps if not isinstance(step, Wait)]
+    steps = [step for step in schedule.steps if not isinstance(step, Wait | Tick)]
     assert sum(isinstance(step, Crash | Pause) for step in steps) <= 3
     for step in steps:
         assert isinstance(step, Crash | Start | Pause | Resume)

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import find, given, seed, settings
 from hypothesis import strategies as st
 
-from gossipgroups.testing import BadLines, Busy, Crash, Pause, Start, Stop, Wait
+from gossipgroups.testing import BadLines, Busy, Crash, Pause, Start, Stop, Tick, Wait
 from gossipgroups.testing.strategies import FAULTS, PATIENT, schedules
 
 pytestmark = pytest.mark.usefixtures("untraced")
@@ -144,7 +144,7 @@ def test_patterns_respect_the_arguments(options):
 
 def test_busy_host_reboots_in_many_schedules():
     def reboots_while_busy(schedule):
-        steps = [step for step in schedule.steps if not isinstance(step, Wait)]
+        steps = [step for step in schedule.steps if not isinstance(step, Wait | Tick)]
         return any(steps[:3] == [Busy(host), Crash(host, silent=True), Start(host)] for host in HOSTS)
 
     assert sum(map(reboots_while_busy, search(0, faults=(Crash, Busy)))) >= 5
