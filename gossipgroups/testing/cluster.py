@@ -14,7 +14,7 @@ from gossipgroups.process.logs import error_hook, warning_hook
 from gossipgroups.runtime.handle import NodeHandle
 from gossipgroups.runtime.tracing import current_tracer
 from gossipgroups.settings.environment import member_id_hook
-from gossipgroups.testing.cordons import change_cordon
+from gossipgroups.testing.cordons import change_cordon, knows_cordon
 from gossipgroups.testing.history import Fault, Note
 from gossipgroups.testing.hosts import host_of, hosts_of, is_worker
 from gossipgroups.testing.medium import Line
@@ -206,19 +206,20 @@ class Cluster:
         return bool(paused)
 
     def cordon(self, host: str) -> bool:
-        """Cordon a host. Return `False` if it is cordoned already, or if no node could be told."""
+        """Cordon a host. Return `False` if no node could be told."""
         handles, address = self._reachable_handles(host), self.network.address(host)
         self._cordoned[address] = None
         return change_cordon(handles, address, is_set=True)
 
     def uncordon(self, host: str) -> bool:
-        """Lift a host's cordon. Return `False` if no node that could be told knows of one."""
+        """Lift a host's cordon. Return `False` if no node could be told."""
         return change_cordon(self._reachable_handles(host), self.network.address(host), is_set=False)
 
     def lift_cordons(self) -> None:
         """Lift the cordons that steps have set, but not the program's own."""
         for address in self._cordoned:
-            change_cordon((handle for _, handle in self.recorder.running_handles()), address, is_set=False)
+            handles = [handle for _, handle in self.recorder.running_handles()]
+            change_cordon([one for one in handles if knows_cordon(one, address)], address, is_set=False)
 
     def _reachable_handles(self, host: str) -> list[NodeHandle]:
         """Return the nodes that are not frozen. Those of `host` come first, as if the operator were there."""

@@ -52,9 +52,9 @@ class WallClocks:
 
     def make_due(self, jobs: Iterable[JobName], within: float, planned: PlannedTick | None = None) -> None:
         """Jump just so far that these jobs tick `within` some seconds, and a planned `Tick` needs no jump."""
-        waits = [self._seconds_until_tick(job, after=0) for job in jobs]
-        longest = max((seconds for seconds in waits if seconds > max(within, LEAD)), default=0.0)
         chosen = None if planned is None else self._choose_job(planned.key)
+        waits = [self._seconds_until_tick(job, after=0) for job in jobs if job != chosen]
+        longest = max((seconds for seconds in waits if seconds > max(within, LEAD)), default=0.0)
         if planned is not None and chosen is not None and self._period_of(chosen) > MAX_WAIT:
             self._jump(self._seconds_until_tick(chosen, max(longest, planned.seconds)) - planned.seconds)
         elif longest:

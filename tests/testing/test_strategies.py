@@ -142,6 +142,24 @@ def test_patterns_respect_the_arguments(options):
             assert getattr(fault, "host", None) not in options.get("spare", ())
 
 
+@pytest.mark.long
+def test_faults_meet_the_only_tick_before_and_during_its_run():
+    def delay_of_fault(schedule):
+        """Return the seconds from the tick to the next step, if there are both."""
+        ticks = [index for index, step in enumerate(schedule.steps) if isinstance(step, Tick)]
+        assert len(ticks) <= 1
+        match schedule.steps[ticks[0] :] if ticks else ():
+            case Tick(), Wait(seconds), _, *_:
+                return seconds
+            case Tick(early=early), _, *_:
+                return -early
+        return None
+
+    delays = [delay for number in range(3) for delay in map(delay_of_fault, search(number)) if delay]
+    for begin, end in [(-3, -0.5), (-0.5, 0), (0, 0.1), (0.1, 1), (1, 10)]:
+        assert sum(begin < delay < end for delay in delays) >= 3
+
+
 def test_busy_host_reboots_in_many_schedules():
     def reboots_while_busy(schedule):
         steps = [step for step in schedule.steps if not isinstance(step, Wait | Tick)]
@@ -167,7 +185,7 @@ def test_patterns_leave_room_for_custom_steps():
 def test_also_may_refer_to_a_later_definition():
     strategy = schedules(HOSTS, faults=(), also=st.deferred(lambda: later), most=1)
     later = st.just(Stop("alpha"))
-    assert Stop("alpha") in find(strategy, lambda schedule: bool(schedule.steps[1:])).steps
+    assert Stop("alpha") in find(strategy, lambda schedule: Stop in map(type, schedule.steps)).steps
 
 
 def test_strategy_ignores_later_changes_to_its_lists():

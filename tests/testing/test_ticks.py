@@ -16,7 +16,6 @@ from gossipgroups.testing.clocks import WALL_TIME_AT_ZERO
 from gossipgroups.testing.strategies import PATIENT, schedules
 from tests.testing import nightly_bugs
 from tests.testing.alike import BACKENDS, Program, Row
-from tests.tiers import defer
 
 pytestmark = pytest.mark.long
 
@@ -87,7 +86,7 @@ def test_job_that_always_raises_fails_the_play(backend, steps):
         raise KeyError("slots")
 
     program = getattr(Program(Row([], job=job, schedule=NIGHTLY), print), backend)
-    with pytest.raises(AssertionError, match="job 'job' of 'workers' .* raised, first KeyError"):
+    with pytest.raises(AssertionError, match=r"job 'job' of 'workers' .* raised, first KeyError"):
         Schedule(HOSTS, steps).play(program, backend=backend, within=2)
 
 
@@ -207,7 +206,8 @@ def search(bill, examples):
     play()
 
 
-@pytest.mark.parametrize("bug", defer(nightly_bugs.BUGS, to="extended", keep=[nightly_bugs.not_idempotent]))
+@pytest.mark.extended
+@pytest.mark.parametrize("bug", nightly_bugs.BUGS)
 def test_default_search_finds_the_bug(bug):
     """It usually takes under 20 examples. The limit is so high that no seed should miss."""
     with pytest.raises(AssertionError, match="each_customer_is_billed_once"):

@@ -287,7 +287,7 @@ def test_no_fault_hits_a_spare_worker(spare, hit):
 
 
 def test_pause_needs_a_host_without_spare_workers():
-    with pytest.raises(gg.InvalidValue, match="cannot pause a host"):
+    with pytest.raises(gg.InvalidValue, match="cannot pause, cordon or switch off a host"):
         schedules(WORKERS, faults=[Pause], spare=[A1, B1])
 
 
