@@ -2,9 +2,14 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from datetime import datetime
 from typing import Literal, NamedTuple
 
 Status = Literal["started", "stopping", "exited", "crashed", "paused", "busy", "resumed"]
+JobKind = Literal["shards", "keys", "ticks"]
+"""What a job's function is called for. A single job has one shard."""
+Part = int | str
+"""The number of a shard, or a named key."""
 
 
 class JobName(NamedTuple):
@@ -34,11 +39,6 @@ class Note:
     time: float
     text: str
     host: str | None = None
-
-
-@dataclass(frozen=True, slots=True)
-class KeyFailure(Note):
-    """The function of a named key raised. Its shard's run continues if the key is retried."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,11 +73,52 @@ class ViewChange:
 
 
 @dataclass(frozen=True, slots=True)
+class JobOffered:
+    """A program made the first call for a job, which may never run."""
+
+    time: float
+    job: JobName
+    kind: JobKind
+
+
+@dataclass(frozen=True, slots=True)
+class KeyListChange:
+    """The `KeySet` on `host` was the first to gain or lose these keys."""
+
+    time: float
+    host: str
+    job: JobName
+    added: Sequence[str]
+    removed: Sequence[str]
+
+
+@dataclass(frozen=True, slots=True)
+class TickDue:
+    """The wall clocks reached a tick of a periodic job. Of those in a jump, only the last has an entry."""
+
+    time: float
+    job: JobName
+    tick: datetime
+
+
+@dataclass(frozen=True, slots=True)
+class ClockJump:
+    """The wall clocks of the callers of periodic jobs have jumped since the previous entry."""
+
+    time: float
+    wall_time: datetime
+    """What they show at `time`."""
+
+    def __str__(self) -> str:
+        return f"the wall clocks have jumped, and show {self.wall_time.isoformat(' ', 'milliseconds')}"
+
+
+@dataclass(frozen=True, slots=True)
 class JobChange:
     """A job's function was called, was cancelled, or ended. `shard` is 0 for a single job.
 
-    The `reason` for cancelling is "revoked", "lease expired" or "call ended". The reason for an end is
-    "returned", "cancelled", "crashed", "exited", or "raised" followed by the exception.
+    The `reason` for cancelling is "revoked", "lease expired", "call ended" or "key removed". The reason for
+    an end is "returned", "cancelled", "crashed", "exited", or "raised" followed by the exception.
     """
 
     time: float
@@ -86,6 +127,22 @@ class JobChange:
     shard: int
     change: Literal["started", "cancelling", "ended"]
     reason: str = ""
+    key: str | None = None
+    """The named key that the function was called for."""
+    tick: datetime | None = None
+    """The tick that the function of a periodic job was called for."""
+
+    @property
+    def part(self) -> Part:
+        """The key or else the shard."""
+        return self.shard if self.key is None else self.key
+
+    @property
+    def kind(self) -> JobKind:
+        """What the function was called for."""
+        if self.tick is not None:
+            return "ticks"
+        return "shards" if self.key is None else "keys"
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,7 +154,18 @@ class Failure:
     text: str
 
 
-Entry = Fault | Note | ProcessChange | ViewChange | JobChange | Failure
+Entry = (
+    Fault
+    | Note
+    | ProcessChange
+    | ViewChange
+    | JobOffered
+    | KeyListChange
+    | TickDue
+    | ClockJump
+    | JobChange
+    | Failure
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,8 +177,6 @@ class HostState:
     """The reported members, by observer and group."""
     runs: Sequence[JobChange] = ()
     """The latest change of each run that has not ended."""
-    keys: Mapping[JobName, Sequence[str]] = field(default_factory=dict)
-    """The named keys in those runs."""
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -126,8 +192,6 @@ class History:
     """The number of old entries that were discarded to bound memory."""
     members: Mapping[str, str]
     """The host of each member id."""
-    jobs: Mapping[JobName, float]
-    """The time of the first call for each job, even if it never ran."""
     states: Mapping[str, HostState]
 
     def __repr__(self) -> str:

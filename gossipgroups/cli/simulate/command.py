@@ -64,10 +64,14 @@ The lines below them count the leave callbacks, and name the live members that
 each side dropped: those whose process had not exited, but was cut off or
 paused. With --runs, they also list the seeds in which that happened.
 Each job has a row for each fault:
-  idle          no host ran the shard, or its host was paused
-  overlap       several hosts ran it; both give the shards affected, the
-                longest interval and the total in shard-seconds
+  idle          no host ran the shard or key, or its host was paused
+  overlap       several hosts ran it; both give the shards or keys affected,
+                the longest interval and the total of all intervals
   moves         starts on another host than before
+A periodic job has its ticks in place of the idle time:
+  missed        no run of the tick returned or raised, and the next one was due
+  repeated      the tick was started more than once
+  delay         seconds from a tick to the start of the run that completed it
 The exit status is 1 if the program raised an exception.
 """
 

@@ -8,7 +8,7 @@ from gossipgroups.cli.simulate.result import MAX_EXCEPTIONS, Raised, Result
 from gossipgroups.cli.simulate.scenario import Scenario, node_name
 from gossipgroups.cli.simulate.summary import Traffic, summarise
 from gossipgroups.cli.simulate.views import Views
-from gossipgroups.testing.history import Entry, Failure, JobChange, KeyFailure, ProcessChange, ViewChange
+from gossipgroups.testing.history import Entry, Failure, JobChange, ProcessChange, ViewChange
 from gossipgroups.testing.page.lanes import Lanes
 from gossipgroups.testing.recorder import Recorder
 
@@ -73,7 +73,6 @@ class Observer:
 
     def _add(self, entry: Entry) -> None:
         now = round(entry.time - self._warm_up, 6)
-        self._open_lanes()
         self._lanes.add(entry)
         match entry:
             case ViewChange() if self._slots[entry.host] in self._running:
@@ -88,17 +87,10 @@ class Observer:
                     self._process_changes.append((now, slot, is_running))
                     for group in self._groups.values():
                         group.set_running(now, slot, is_running=is_running)
-            case Failure(host=str(host)) | KeyFailure(host=str(host)):
+            case Failure(host=str(host)):
                 self._raised(now, host, entry.text)
             case JobChange(change="ended") if entry.reason.startswith("raised"):
-                shard = "" if entry.job.shards is None else f"shard {entry.shard} of "
-                self._raised(now, entry.host, f"{shard}{entry.job} {entry.reason}")
-
-    def _open_lanes(self) -> None:
-        """Add the jobs that were called for since the previous entry. Their first start is yet to come."""
-        if len(self.recorder.jobs) > len(self._lanes.lanes):
-            for job, called_at in self.recorder.jobs.items():
-                self._lanes.open(called_at, job)
+                self._raised(now, entry.host, f"{_name_run(entry)} {entry.reason}")
 
     def _raised(self, now: float, host: str, text: str) -> None:
         result = self._result
@@ -119,10 +111,17 @@ class Observer:
     def finish(self, trace: str) -> Result:
         """Return the figures. The group that most hosts joined comes first, and is the one recorded."""
         result, scenario = self._result, self._scenario
-        self._open_lanes()
         names = sorted(self._groups, key=lambda name: (-len(self._groups[name].joined_from), name)) or [""]
         for name in names:
             result.groups[name] = summarise(scenario, self._group(name).views, self._traffic, result.seed)
         result.trace, result.recording = trace, self._groups[names[0]].recording
         result.jobs = summarise_jobs(scenario, self._lanes)
         return result
+
+
+def _name_run(entry: JobChange) -> str:
+    if entry.tick is not None:
+        return f"tick {entry.tick} of {entry.job}"
+    if entry.key is not None:
+        return f"key {entry.key!r} of {entry.job}"
+    return str(entry.job) if entry.job.shards is None else f"shard {entry.shard} of {entry.job}"

@@ -2,12 +2,14 @@
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import asdict, replace
+from datetime import UTC, datetime
+from itertools import product
 from math import inf
 from textwrap import fill, wrap
 from typing import Any
 
 from gossipgroups.cli.simulate.figures import Figures
-from gossipgroups.cli.simulate.jobs import JobFigures, JobSummary, Spans
+from gossipgroups.cli.simulate.jobs import JobFigures, JobReport, JobSummary, Spans
 from gossipgroups.cli.simulate.naming import MAX_LISTED, listed, name_ranges, name_targets
 from gossipgroups.cli.simulate.result import COORDINATORS, ENGINES, Result
 from gossipgroups.cli.simulate.scenario import GROUP, Phase, Scenario, node_name
@@ -16,6 +18,8 @@ from gossipgroups.config import PRESETS
 from gossipgroups.formatting.tables import Table, shown
 from gossipgroups.formatting.text import counted, printable
 from gossipgroups.settings.parsing import format_field, is_duration
+from gossipgroups.testing.clocks import WALL_TIME_AT_ZERO
+from gossipgroups.testing.history import JobKind
 from gossipgroups.testing.latency import Uniform
 from gossipgroups.testing.page.lanes import label
 
@@ -31,10 +35,16 @@ COLUMNS = (
     ("node", "peak", "kB/s"),
 )
 """Headings in three lines, so that the table fits in 80 columns."""
-JOB_COLUMNS = (
-    *((kind, figure) for kind in ("idle", "overlap") for figure in ("shards", "max,s", "total,s")),
-    ("", "moves"),
-)
+JOB_COLUMNS: dict[JobKind, tuple[tuple[str, str], ...]] = {
+    "shards": (*product(("idle", "overlap"), ("shards", "max,s", "total,s")), ("", "moves")),
+    "keys": (*product(("idle", "overlap"), ("keys", "max,s", "total,s")), ("", "moves")),
+    "ticks": (
+        *product(("ticks",), ("due", "missed", "repeated")),
+        ("delay", "max,s"),
+        *product(("overlap",), ("max,s", "total,s")),
+        ("", "moves"),
+    ),
+}
 SIDES = {"affected": "the affected side", "others": "the other side", "all": "the cluster"}
 WIDTH = 80
 LEGEND = (
@@ -43,10 +53,19 @@ LEGEND = (
     "action until every view is correct. Traffic is UDP: the mean until recovery, and the busiest second "
     "of any node in the whole phase."
 )
+IDLE_LEGEND = "Idle: no host ran the shard or key, or its host was paused."
+TICK_LEGEND = (
+    "Missed: no run of the tick returned or raised, and the next tick was due. Repeated: the tick was "
+    "started more than once. Delay: from a tick to the start of the run that completed it."
+)
 JOB_LEGEND = (
-    "Idle: no host ran the shard, or its host was paused. Overlap: several hosts ran it. Max is the longest "
-    "interval in seconds (> if one outlasted the run), and total is in shard-seconds. Moves: starts on "
-    "another host than before."
+    "Overlap: several hosts ran the same work. Max is the longest interval in seconds (> if one outlasted "
+    "the run), and total is the sum of all intervals. Moves: starts on another host than before."
+)
+NO_TICK = (
+    "no tick was due, so the job's function never ran; the wall clocks start at "
+    f"{datetime.fromtimestamp(WALL_TIME_AT_ZERO, UTC):%H:%M:%S} UTC, so pass a longer --duration, or "
+    "shorten the schedule"
 )
 
 
@@ -174,29 +193,55 @@ def _legend(summaries: Iterable[Summary]) -> str:
     return LEGEND
 
 
+def _job_legend(jobs: JobSummary) -> str:
+    """Explain the columns that these jobs have."""
+    kinds = {job.kind for job in jobs.values()}
+    idle = [IDLE_LEGEND] if kinds - {"ticks"} else []
+    ticks = [TICK_LEGEND] if "ticks" in kinds else []
+    return " ".join([*idle, *ticks, JOB_LEGEND])
+
+
+def _longest(seconds: float | None, unfinished: int) -> str:
+    return f">{_number(seconds)}" if unfinished else _number(seconds)
+
+
 def _span_cells(spans: Spans) -> list[str]:
     if not spans.shards:
         return ["0", "-", "-"]
-    longest = f">{_number(spans.longest)}" if spans.unfinished else _number(spans.longest)
-    return [shown(spans.shards), longest, _number(spans.total)]
+    return [shown(spans.shards), _longest(spans.longest, spans.unfinished), _number(spans.total)]
 
 
-def _job_cells(figures: JobFigures) -> list[str]:
-    return [*_span_cells(figures.idle), *_span_cells(figures.overlap), shown(figures.moves)]
+def _job_cells(kind: JobKind, figures: JobFigures) -> list[str]:
+    if kind != "ticks":
+        return [*_span_cells(figures.idle), *_span_cells(figures.overlap), shown(figures.moves)]
+    ticks = figures.ticks
+    counts = map(shown, (ticks.due, ticks.missed, ticks.repeated))
+    _, *overlap = _span_cells(figures.overlap)
+    return [*counts, _longest(ticks.longest_delay, ticks.waiting), *overlap, shown(figures.moves)]
 
 
-def _job_rows(scenario: Scenario, jobs: JobSummary) -> dict[str, list[list[str]]]:
-    """Return each job's cells by phase. If there are many jobs, the last are added up."""
-    named = [
-        (label(job), jobs[job]) for job in sorted(jobs, key=lambda job: (-(job.shards or 0), label(job)))
-    ]
-    if len(named) > MAX_LISTED:
-        others, totals = named[MAX_LISTED - 1 :], [JobFigures() for _ in scenario.phases]
-        for _, phases in others:
-            for total, figures in zip(totals, phases, strict=True):
-                total.pool(figures)
-        named[MAX_LISTED - 1 :] = [(f"{len(others):,} other jobs", totals)]
-    return {name: [_job_cells(figures) for figures in phases] for name, phases in named}
+def _titled_jobs(jobs: JobSummary) -> list[tuple[str, JobReport]]:
+    """Return each job's title and figures. If there are many jobs, the last are added up by kind."""
+    names = sorted(jobs, key=lambda name: (-(name.shards or 0), str(name)))
+    titled = [(label(name, jobs[name].kind, jobs[name].size), jobs[name]) for name in names]
+    if len(titled) <= MAX_LISTED:
+        return titled
+    titled, others = titled[: MAX_LISTED - 1], titled[MAX_LISTED - 1 :]
+    for kind, noun in (("shards", "job"), ("keys", "keyed job"), ("ticks", "periodic job")):
+        if alike := [job for _, job in others if job.kind == kind]:
+            titled.append((counted(len(alike), f"other {noun}"), _add_up(alike)))
+    return titled
+
+
+def _add_up(jobs: Sequence[JobReport]) -> JobReport:
+    total = JobReport(jobs[0].kind, 0, [JobFigures() for _ in jobs[0].phases])
+    for job in jobs:
+        total.pool(job)
+    return total
+
+
+def _has_no_tick(job: JobReport) -> bool:
+    return job.kind == "ticks" and not any(figures.ticks.due for figures in job.phases)
 
 
 def _group_titles(result: Result) -> dict[str, str]:
@@ -216,10 +261,10 @@ def report(scenario: Scenario, result: Result, source: str) -> str:
         heading = [title] if title else []
         parts.append("\n".join([*heading, *_group_lines(scenario, result.groups[group])]))
     parts.append(fill(_legend(result.groups.values()), WIDTH))
-    for name, rows in _job_rows(scenario, result.jobs).items():
-        parts.append("\n".join([name, *_job_lines(scenario, rows)]))
+    for title, job in _titled_jobs(result.jobs):
+        parts.append("\n".join([title, *_job_lines(scenario, job)]))
     if result.jobs:
-        parts.append(fill(JOB_LEGEND, WIDTH))
+        parts.append(fill(_job_legend(result.jobs), WIDTH))
     if result.exceptions:
         lines = [
             printable(f"  at {raised.time:z.3f} s on {raised.host}, seed {raised.seed}: {raised.text}")
@@ -258,31 +303,35 @@ def _group_lines(scenario: Scenario, summary: Summary) -> Iterator[str]:
             yield "  no node is running"
 
 
-def _job_lines(scenario: Scenario, rows: list[list[str]]) -> Iterator[str]:
-    headings = list(zip(*JOB_COLUMNS, strict=True))
+def _job_lines(scenario: Scenario, job: JobReport) -> Iterator[str]:
+    if _has_no_tick(job):
+        yield from wrap(NO_TICK, WIDTH, initial_indent="  ", subsequent_indent="    ", break_on_hyphens=False)
+        return
+    headings = list(zip(*JOB_COLUMNS[job.kind], strict=True))
+    rows = [_job_cells(job.kind, figures) for figures in job.phases]
     line = _aligner([*headings, *rows])
     titles = [_title(phase) for phase in scenario.phases]
     width = min(max(0, WIDTH - len(line(headings[0]))), max(map(len, titles)))
-    for title, cells in zip(["", "", *titles], [*headings, *rows], strict=True):
+    yield from ((" " * width + line(heading)).rstrip() for heading in headings)
+    for title, cells, figures in zip(titles, rows, job.phases, strict=True):
         start = title.ljust(width) if len(title) <= width else f"{title}\n{'':{width}}"
-        yield (start + line(cells)).rstrip()
-        if title and (overlap := _describe_overlap(cells)):
-            yield f"  {overlap}"
+        yield start + line(cells)
+        if figures.overlap.shards:
+            yield f"  {_describe_overlap(job.kind, figures.overlap)}"
 
 
-def _describe_overlap(cells: Sequence[str]) -> str | None:
-    _, _, _, doubled, longest, *_ = cells
-    if doubled == "0":
-        return None
-    return f"{doubled} shard(s) ran on several members at once, for up to {longest} s"
+def _describe_overlap(kind: JobKind, overlap: Spans) -> str:
+    count, longest, _ = _span_cells(overlap)
+    work = {"shards": f"{count} shard(s)", "keys": f"{count} key(s)", "ticks": "the job"}[kind]
+    return f"{work} ran on several members at once, for up to {longest} s"
 
 
 def describe_overlaps(scenario: Scenario, jobs: JobSummary) -> Iterator[str]:
     """Yield the terminal's sentence for each overlap, with its job and its phase."""
-    for name, rows in _job_rows(scenario, jobs).items():
-        for phase, cells in zip(scenario.phases, rows, strict=True):
-            if overlap := _describe_overlap(cells):
-                yield f"{overlap} ({name}; {_title(phase)})"
+    for title, job in _titled_jobs(jobs):
+        for phase, figures in zip(scenario.phases, job.phases, strict=True):
+            if figures.overlap.shards:
+                yield f"{_describe_overlap(job.kind, figures.overlap)} ({title}; {_title(phase)})"
 
 
 def _headings(columns: Iterable[tuple[str, ...]]) -> Iterator[str]:
@@ -329,12 +378,19 @@ def tables(scenario: Scenario, result: Result, source: str) -> list[Table]:
     for group, title in _group_titles(result).items():
         found.append(table(scenario, result.groups[group], f"{title}. {source}" if title else source))
     found[-1] = replace(found[-1], note=_legend(result.groups.values()))
-    for name, rows in _job_rows(scenario, result.jobs).items():
-        cells = tuple((_title(phase), *row) for phase, row in zip(scenario.phases, rows, strict=True))
-        found.append(Table(name, ("phase", *_headings(JOB_COLUMNS)), cells))
+    found += [_job_table(scenario, title, job) for title, job in _titled_jobs(result.jobs)]
     if result.jobs:
-        found[-1] = replace(found[-1], note=JOB_LEGEND)
+        found[-1] = replace(found[-1], note=_job_legend(result.jobs))
     return found
+
+
+def _job_table(scenario: Scenario, title: str, job: JobReport) -> Table:
+    rows = tuple(
+        (_title(phase), *_job_cells(job.kind, figures))
+        for phase, figures in zip(scenario.phases, job.phases, strict=True)
+    )
+    caption = f"{title}: {NO_TICK}" if _has_no_tick(job) else title
+    return Table(caption, ("phase", *_headings(JOB_COLUMNS[job.kind])), rows)
 
 
 def leaves_json(sides: dict[str, Figures]) -> dict[str, Any]:
@@ -378,14 +434,16 @@ def as_json(scenario: Scenario, summary: Summary) -> dict[str, Any]:
 
 def _jobs_json(scenario: Scenario, jobs: JobSummary) -> list[dict[str, Any]]:
     return [
-        job._asdict()
+        name._asdict()
         | {
+            "kind": job.kind,
+            "keys": job.size if job.kind == "keys" else None,
             "phases": [
                 {"title": phase.title} | figures.json()
-                for phase, figures in zip(scenario.phases, jobs[job], strict=True)
-            ]
+                for phase, figures in zip(scenario.phases, job.phases, strict=True)
+            ],
         }
-        for job in sorted(jobs, key=label)
+        for name, job in sorted(jobs.items(), key=lambda item: str(item[0]))
     ]
 
 
@@ -410,8 +468,8 @@ def result_json(scenario: Scenario, result: Result) -> dict[str, Any]:
 def run_json(result: Result) -> dict[str, Any]:
     """Return the counts of one run, by which to find the seeds that deserve a closer look."""
     totals = [JobFigures() for _ in result.summary]
-    for phases in result.jobs.values():
-        for total, figures in zip(totals, phases, strict=True):
+    for job in result.jobs.values():
+        for total, figures in zip(totals, job.phases, strict=True):
             total.pool(figures)
     return {
         "seed": result.seed,

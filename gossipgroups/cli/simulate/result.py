@@ -52,10 +52,9 @@ class Result:
         for group, summary in other.groups.items():
             if self.groups.setdefault(group, summary) is not summary:
                 pool(self.groups[group], summary)
-        for job, phases in other.jobs.items():
-            if self.jobs.setdefault(job, phases) is not phases:
-                for total, figures in zip(self.jobs[job], phases, strict=True):
-                    total.pool(figures)
+        for job, report in other.jobs.items():
+            if self.jobs.setdefault(job, report) is not report:
+                self.jobs[job].pool(report)
         self.exceptions = [*self.exceptions, *other.exceptions][:MAX_EXCEPTIONS]
         self.exception_count += other.exception_count
         self.traceback = self.traceback or other.traceback

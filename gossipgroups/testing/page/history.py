@@ -5,7 +5,7 @@ from html import escape
 from itertools import groupby
 
 from gossipgroups.formatting.text import printable
-from gossipgroups.testing.history import Failure, Fault, History, ProcessChange, ViewChange
+from gossipgroups.testing.history import ClockJump, Failure, Fault, History, ProcessChange, ViewChange
 from gossipgroups.testing.page.lanes import Lanes
 from gossipgroups.testing.page.template import render_run
 from gossipgroups.testing.page.track import TrackPoint, extend_track
@@ -24,10 +24,8 @@ MARGIN = 0.01
 
 
 def history_page(history: History, title: str) -> str:
-    """Return a self-contained HTML page with each host's view, a lane per shard and the whole timeline."""
+    """Return a self-contained HTML page with each host's view, each job's lanes and the timeline."""
     lanes = Lanes()
-    for job, called_at in history.jobs.items():
-        lanes.open(called_at, job)
     for entry in history.entries:
         lanes.add(entry)
     groups = Counter(entry.group for entry in history.entries if isinstance(entry, ViewChange))
@@ -41,9 +39,9 @@ def history_page(history: History, title: str) -> str:
         "names": names,
         "zones": [(name, [number]) for number, name in enumerate(names)],
         "chapters": [
-            (_ms(entry.time), printable(entry.text))
+            (_ms(entry.time), str(entry) if isinstance(entry, ClockJump) else printable(entry.text))
             for entry in history.entries
-            if isinstance(entry, Fault | Failure)
+            if isinstance(entry, Fault | Failure | ClockJump)
         ],
         "tracks": _tracks(history, group),
         "jobs": lanes.json(history.hosts, _ms),

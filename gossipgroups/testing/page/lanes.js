@@ -1,10 +1,19 @@
-// Draws a lane per shard, coloured by owner. Follows player.js, and shares the time axis of run.js.
-// A lane holds [time, workers]: the indices of the hosts that work on it, or null if the job has returned.
+// Draws a lane per shard or key, coloured by owner. Follows player.js, and shares the time axis of run.js.
+// A lane holds [time, workers]: the indices of the hosts that work on it, or null if there is nothing to run.
+// A periodic job also has a row of ticks, each as [time, name, state, starts], with a start as [time, host].
 
 // Builds the sections, and returns the function that updates them.
-function startLanes({ add, label, prepare, drawAxis, xOf, timeAt, plotWidth, LEFT, AXIS, seek }) {
+function startLanes({ add, label, prepare, drawAxis, xOf, timeAt, plotWidth, margin, AXIS, seek }) {
   const HEIGHT = 832, MAX_ROW = 16, TOP = 16, MIN_LABELLED_ROW = 12, NAME_HEIGHT = 11, NAME_MARGIN = 3;
   const OPEN_LANES = 1024, FEW_LANES = 64; // after the first, only sections of few lanes start open
+  const OPEN_JOBS = 64; // each open section has the memory of a canvas
+  const MARK = 5; // the width of a tick, and the least width of its run
+  // In the order of drawing, so that the worst stays visible where ticks crowd.
+  const TICK_COLOURS = {
+    completed: "alive", running: "accent", "cut short by a clock jump": "left", waiting: "suspect",
+    repeated: "overlap", missed: "text",
+  };
+  const verdictOf = ([, , state, starts]) => (starts.length > 1 && state !== "missed" ? "repeated" : state);
   // Owners are light, and never red, so that gaps and overlaps stand out. No more colours than these can be told
   // apart, so a larger cluster repeats them, and the lanes carry the owners' names.
   const OWNER_COLOURS = [
@@ -26,14 +35,14 @@ function startLanes({ add, label, prepare, drawAxis, xOf, timeAt, plotWidth, LEF
     item.append(text);
   }
 
-  function draw({ job, canvas, row, name }) {
-    const bottom = TOP + row * job.lanes.length;
+  function draw({ job, canvas, row }) {
+    const bottom = TOP + row * (job.lanes.length + (job.ticks ? 1 : 0));
     const context = prepare(canvas, bottom + AXIS);
     if (!context) return;
     job.lanes.forEach((lane, shard) => {
       const y = TOP + shard * row;
       if (row >= MIN_LABELLED_ROW || shard % (2 ** Math.ceil(Math.log2(24 / row))) === 0) {
-        label(context, name(shard), LEFT - 6, y + row / 2, "right", LEFT - 8);
+        label(context, job.labels[shard], margin() - 6, y + row / 2, "right", margin() - 8);
       }
       // Gaps and then overlaps are drawn last, and at least a pixel wide, so that short ones stay visible.
       for (const layer of [0, 1, 2]) {
@@ -46,8 +55,25 @@ function startLanes({ add, label, prepare, drawAxis, xOf, timeAt, plotWidth, LEF
         });
       }
     });
+    if (job.ticks) drawTicks(context, job, row);
     drawAxis(context, bottom);
     drawOwnerNames(context, job.lanes, row);
+  }
+
+  function drawTicks(context, { ticks, lanes: [runs] }, row) {
+    label(context, "ticks", margin() - 6, TOP + 1.5 * row, "right");
+    // Many runs take no time, and so have no span in their lane.
+    for (const [time, host] of ticks.flatMap(([, , , starts]) => starts)) {
+      context.fillStyle = workersAt(runs, time)?.length > 1 ? colour("overlap") : ownerColour(host);
+      context.fillRect(Math.round(xOf(time)), TOP, MARK, row - 1);
+    }
+    for (const [verdict, name] of Object.entries(TICK_COLOURS)) {
+      const height = verdict === "completed" ? MARK : row - 1; // trouble differs in shape as well as colour
+      context.fillStyle = colour(name);
+      for (const [time] of ticks.filter((tick) => verdictOf(tick) === verdict)) {
+        context.fillRect(Math.round(xOf(time)), TOP + 2 * row - 1 - height, MARK, height);
+      }
+    }
   }
 
   function ownsThroughout(lane, host, from, to) {
@@ -77,27 +103,55 @@ function startLanes({ add, label, prepare, drawAxis, xOf, timeAt, plotWidth, LEF
     });
   }
 
-  function describe({ job, row, name }, { offsetX, offsetY }) {
+  function describeTick([time, name, state, starts]) {
+    const runs = starts.map(([start, host]) => `; started on ${film.names[host]} at ${seconds(start)} s`);
+    return `tick ${name}, due at ${seconds(time)} s: ${state}${runs.join("")}`;
+  }
+
+  function describe({ job, row }, { offsetX, offsetY }) {
+    const tick = job.ticks && last(job.ticks, timeAt(offsetX + 1));
+    if (tick && offsetX <= xOf(tick[0]) + MARK) return describeTick(tick);
     const shard = Math.floor((offsetY - TOP) / row);
-    if (!job.lanes[shard] || offsetX < LEFT || offsetX > LEFT + plotWidth()) return "";
+    if (!job.lanes[shard] || offsetX > margin() + plotWidth()) return "";
+    if (offsetX < margin()) return job.labels[shard];
     const workers = workersAt(job.lanes[shard], timeAt(offsetX));
-    const state = workers === null ? "needs no owner" : workers.map((host) => film.names[host]).join(" and ");
-    return `${name(shard)} at ${seconds(timeAt(offsetX))} s: ${state || "idle"}`;
+    const state = workers === null ? "nothing to run" : workers.map((host) => film.names[host]).join(" and ");
+    return `${job.labels[shard]} at ${seconds(timeAt(offsetX))} s: ${state || "idle"}`;
+  }
+
+  function summariseTicks(ticks) {
+    const due = ticks.slice(0, countUntil(ticks, now));
+    const missed = due.filter(([, , state]) => state === "missed").length;
+    const repeated = due.filter(([, , , starts]) => countUntil(starts, now) > 1).length;
+    return ` until ${seconds(now, 1)} s: ${due.length} due, ${missed} missed, ${repeated} repeated`;
+  }
+
+  function summariseLanes(lanes) {
+    const counts = lanes.map((lane) => workersAt(lane, now)?.length);
+    const idle = counts.filter((count) => count === 0).length;
+    const overlapping = counts.filter((count) => count > 1).length;
+    return ` at ${seconds(now, 1)} s: ${idle} idle, ${overlapping} overlapping`;
   }
 
   if (!film.jobs.length) return () => {};
+  // As in the summary, a tick does not count if it falls on the very end of the run.
+  for (const job of film.jobs) job.ticks &&= job.ticks.filter(([time]) => time < film.end);
   find("shards").hidden = false;
-  key("var(--gap)", "idle");
+  if (film.jobs.some(({ ticks }) => !ticks)) key("var(--gap)", "idle");
   key("var(--overlap)", "overlap");
   if (film.jobs.some(({ lanes }) => lanes.some((lane) => lane.some(([, workers]) => workers === null)))) {
-    key("var(--unknown)", "returned");
+    key("var(--unknown)", "nothing to run");
+  }
+  const verdicts = new Set(film.jobs.flatMap(({ ticks }) => ticks ?? []).map(verdictOf));
+  for (const [verdict, name] of Object.entries(TICK_COLOURS)) {
+    if (verdicts.has(verdict)) key(`var(--${name})`, `tick ${verdict}`);
   }
   if (film.names.length <= OWNER_COLOURS.length) film.names.forEach((name, host) => key(ownerColour(host), name));
 
   let laneCount = 0;
-  const sections = film.jobs.map((job) => {
+  const sections = film.jobs.map((job, index) => {
     const details = add(find("shards"), "details", "job");
-    details.open = laneCount < OPEN_LANES || job.lanes.length <= FEW_LANES;
+    details.open = index < OPEN_JOBS && (laneCount < OPEN_LANES || job.lanes.length <= FEW_LANES);
     laneCount += job.lanes.length;
     const facts = add(add(details, "summary", "", job.title), "span", "facts");
     const chart = add(details, "div", "chart");
@@ -107,8 +161,7 @@ function startLanes({ add, label, prepare, drawAxis, xOf, timeAt, plotWidth, LEF
     canvas.setAttribute("aria-label", `The owners of ${job.title} over time`);
     const section = {
       job, details, facts, canvas,
-      row: job.labels ? MAX_ROW : Math.max(1, Math.min(MAX_ROW, Math.floor(HEIGHT / job.lanes.length))),
-      name: (shard) => job.labels?.[shard] ?? `shard ${shard}`,
+      row: Math.max(1, Math.min(MAX_ROW, Math.floor(HEIGHT / job.lanes.length))),
     };
     canvas.addEventListener("click", (event) => seek(timeAt(event.offsetX)));
     canvas.addEventListener("mousemove", (event) => { canvas.title = describe(section, event); });
@@ -117,10 +170,8 @@ function startLanes({ add, label, prepare, drawAxis, xOf, timeAt, plotWidth, LEF
   });
 
   return () => sections.forEach((section) => {
-    const counts = section.job.lanes.map((lane) => workersAt(lane, now)?.length);
-    const idle = counts.filter((count) => count === 0).length;
-    const overlapping = counts.filter((count) => count > 1).length;
-    setText(section.facts, ` at ${seconds(now, 1)} s: ${idle} idle, ${overlapping} overlapping`);
+    const { ticks, lanes } = section.job;
+    setText(section.facts, ticks ? summariseTicks(ticks) : summariseLanes(lanes));
     if (section.details.open) draw(section);
   });
 }

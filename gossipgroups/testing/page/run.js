@@ -6,8 +6,9 @@
     correct: "correct view", partitioned: "correct for its side of a cut", stale: "sees unreachable members",
     incomplete: "misses reachable members", paused: "paused", down: "not running",
   };
-  const LEFT = 84, RIGHT = 14, TITLE = 30, PLOT = 100, ROWS = 448, ZONE_GAP = 4, AXIS = 26; // pixels
+  const MIN_MARGIN = 84, RIGHT = 14, TITLE = 30, PLOT = 100, ROWS = 448, ZONE_GAP = 4, AXIS = 26; // pixels
   const LINE = 14, MIN_SEPARATED_ROW = 4;
+  const FONT = "13px system-ui, sans-serif";
   const canvas = find("timeline");
   const context = canvas.getContext("2d");
 
@@ -53,9 +54,14 @@
 
   // Timeline.
 
-  const plotWidth = () => canvas.clientWidth - LEFT - RIGHT;
-  const xOf = (time) => LEFT + (time / film.end) * plotWidth();
-  const timeAt = (x) => ((x - LEFT) / plotWidth()) * film.end;
+  // The left margin holds the names of the rows, up to a third of the width.
+  context.font = FONT;
+  const rowNames = [...film.names, ...film.jobs.flatMap(({ labels }) => labels)];
+  const widestName = rowNames.reduce((widest, name) => Math.max(widest, context.measureText(name).width), 0);
+  const margin = () => Math.max(MIN_MARGIN, Math.ceil(Math.min(widestName + 8, canvas.clientWidth / 3)));
+  const plotWidth = () => canvas.clientWidth - margin() - RIGHT;
+  const xOf = (time) => margin() + (time / film.end) * plotWidth();
+  const timeAt = (x) => ((x - margin()) / plotWidth()) * film.end;
   const rowHeight = Math.max(1, Math.min(LINE, Math.floor(ROWS / film.names.length)));
   const rowGap = rowHeight >= MIN_SEPARATED_ROW ? 1 : 0;
   const rowsPerName = rowHeight === LINE ? 1 : Math.ceil((2 * LINE) / rowHeight);
@@ -74,14 +80,14 @@
   }
 
   function drawStates(top) {
-    label(context, "State of each node", LEFT + 4, top + TITLE - 10, "left");
+    label(context, "State of each node", margin() + 4, top + TITLE - 10, "left");
     let y = top + TITLE;
     for (const zone of film.zones) {
       const [name, nodes] = zone;
-      if (headingHeight(zone)) label(context, name, LEFT + 4, y + LINE / 2 + 2, "left", plotWidth());
+      if (headingHeight(zone)) label(context, name, margin() + 4, y + LINE / 2 + 2, "left", plotWidth());
       nodes.forEach((node, row) => {
         const rowTop = y + headingHeight(zone) + row * rowHeight;
-        if (row % rowsPerName === 0) label(context, film.names[node], LEFT - 6, rowTop + rowHeight / 2, "right", LEFT - 8);
+        if (row % rowsPerName === 0) label(context, film.names[node], margin() - 6, rowTop + rowHeight / 2, "right", margin() - 8);
         const track = film.tracks[node];
         // Errors are drawn last and at least a pixel wide, so that short ones stay visible.
         for (const errors of [false, true]) {
@@ -102,22 +108,22 @@
 
   // Draws one column per pixel: `range` returns a solid and a faint value for a span of time.
   function drawPlot(top, title, range, scale = (value) => value) {
-    const columns = Array.from({ length: plotWidth() }, (_, x) => range(timeAt(LEFT + x), timeAt(LEFT + x + 1)));
+    const columns = Array.from({ length: plotWidth() }, (_, x) => range(timeAt(margin() + x), timeAt(margin() + x + 1)));
     const highest = Math.max(...columns.map(([, faint]) => faint)) || 1;
     const bottom = top + TITLE + PLOT;
-    label(context, title, LEFT + 4, top + TITLE - 10, "left", plotWidth());
+    label(context, title, margin() + 4, top + TITLE - 10, "left", plotWidth());
     // Rounded as in the summary's tables, which keep all integer digits.
     const digits = highest < 100 ? { maximumSignificantDigits: 3 } : { maximumFractionDigits: 0 };
-    label(context, highest.toLocaleString("en", digits), LEFT - 6, bottom - PLOT + 5, "right");
-    label(context, "0", LEFT - 6, bottom - 5, "right");
+    label(context, highest.toLocaleString("en", digits), margin() - 6, bottom - PLOT + 5, "right");
+    label(context, "0", margin() - 6, bottom - 5, "right");
     for (let tick = 1; tick < highest; tick *= 10) {
       const height = (scale(tick) / scale(highest)) * PLOT;
-      if (height > 18 && height < PLOT - 18) label(context, tick.toLocaleString("en"), LEFT - 6, bottom - height, "right");
+      if (height > 18 && height < PLOT - 18) label(context, tick.toLocaleString("en"), margin() - 6, bottom - height, "right");
     }
     context.fillStyle = colour("accent");
     columns.forEach((values, x) => values.forEach((value, isFaint) => {
       context.globalAlpha = isFaint ? 0.25 : 0.6;
-      context.fillRect(LEFT + x, bottom, 1, (-scale(value) / scale(highest)) * PLOT);
+      context.fillRect(margin() + x, bottom, 1, (-scale(value) / scale(highest)) * PLOT);
     }));
     context.globalAlpha = 1;
     return bottom;
@@ -168,7 +174,7 @@
     target.height = Math.round(height * scale);
     const context = target.getContext("2d");
     context.setTransform(scale, 0, 0, scale, 0, 0);
-    return Object.assign(context, { font: "13px system-ui, sans-serif", textBaseline: "middle" });
+    return Object.assign(context, { font: FONT, textBaseline: "middle" });
   }
 
   function drawTimeline() {
@@ -185,7 +191,7 @@
   }
 
   const drawLanes = startLanes({
-    add, label, prepare, drawAxis, xOf, timeAt, plotWidth, LEFT, AXIS, seek: (time) => seek(time),
+    add, label, prepare, drawAxis, xOf, timeAt, plotWidth, margin, AXIS, seek: (time) => seek(time),
   });
   const seek = startPlayer(() => {
     zones.forEach(drawZone);

@@ -6,6 +6,7 @@ import random
 import signal
 import socket
 import time
+from functools import partial
 
 import trio
 
@@ -83,6 +84,23 @@ async def failing_key(host):
     async with gossipgroups.open_coordinator(host) as coordinator:
         await coordinator.join_group("readers", create=True)
         await gossipgroups.run_keys(coordinator, "readers", gossipgroups.KeySet(["acme"]), serve)
+
+
+async def with_ticks_and_keys(host, schedule="5s"):
+    """Ticks are due at the multiples of 5 s, and their runs take 2 s."""
+
+    async def report(tick):
+        await trio.sleep(2)
+
+    tenants = gossipgroups.KeySet(f"tenant-{number}" for number in range(10))
+    async with gossipgroups.open_coordinator(host) as coordinator, trio.open_nursery() as jobs:
+        await coordinator.join_group("readers", create=True)
+        jobs.start_soon(partial(gossipgroups.run_keys, coordinator, "readers", tenants, hold, key="tenants"))
+        await gossipgroups.run_every(coordinator, "readers", schedule, report, key="report-of-the-whole-day")
+
+
+async def with_nightly_job(host):
+    await with_ticks_and_keys(host, "0 3 * * *")
 
 
 async def waiting_for_more(host):

@@ -173,7 +173,7 @@ def test_majority_turns_overlap_into_idle_time() -> None:
 @pytest.mark.long
 def test_too_few_members_leave_shards_idle_until_the_end() -> None:
     text = invoke("--nodes 2 --shards 4 --min-members 2 --kill 1@1s --duration 3s").stdout
-    shards, longest, *_ = text.splitlines()[-5].removeprefix("at 1 s: kill 1 node").split()
+    shards, longest, *_ = text.rpartition("at 1 s: kill 1 node")[2].split()
     assert (shards, longest) == ("4", ">2")
     assert max(map(len, text.splitlines())) <= 80
 
@@ -238,6 +238,27 @@ def test_hosted_members_count_for_their_host() -> None:
 def test_job_that_never_starts_is_idle_from_its_call() -> None:
     _, steady = job_phases(f"--nodes 2 --duration 4s --program {AGENTS}:waiting_for_more")
     assert steady["idle"] == {"shards": 1, "max_seconds": 3, "shard_seconds": 3, "unfinished": 1}
+
+
+@pytest.mark.long
+def test_periodic_job_counts_ticks_and_named_keys_count_as_keys() -> None:
+    flags = f"--nodes 2 --kill all:21s@11s --duration 44s --program {AGENTS}:with_ticks_and_keys"
+    periodic, keyed = report(flags)["jobs"]
+    _, steady, kill = periodic["phases"]
+    assert (periodic["kind"], steady["idle"]["shards"], kill["idle"]["shards"]) == ("ticks", 0, 0)
+    assert [steady["ticks"][name] for name in ("due", "missed", "repeated")] == [3, 0, 0]
+    # The kill interrupts the tick at 10 s, and no process lives at the next four.
+    assert [kill["ticks"][name] for name in ("due", "missed", "repeated")] == [6, 5, 0]
+    assert (keyed["kind"], keyed["keys"]) == ("keys", 10)
+    assert [phase["idle"]["shards"] for phase in keyed["phases"]] == [10, 0, 10]
+
+
+@pytest.mark.long
+def test_nightly_job_is_neither_idle_nor_shown_as_tested() -> None:
+    text = invoke(f"--nodes 1 --duration 1s --program {AGENTS}:with_nightly_job").stdout
+    assert "periodic job 'report-of-the-whole-day' of 'readers'\n  no tick was due" in text
+    heading = text.partition("job 'tenants' of 'readers', 10 keys\n")[2].splitlines()[1]
+    assert heading.split() == ["keys", "max,s", "total,s"] * 2 + ["moves"]
 
 
 @pytest.mark.long

@@ -2,6 +2,7 @@
 
 import json
 import re
+import sys
 
 import pytest
 from click.testing import CliRunner
@@ -96,6 +97,7 @@ def test_unprintable_characters_are_escaped():
         ProcessChange(0, name, "started"),
         ViewChange(0, name, name, name, name, "joined", True),
         JobChange(0, name, job, 0, "started"),
+        JobChange(0, name, JobName(name, name, 4), 0, "started", key=name),
         Failure(1, name, name),
     ]
     scenario = build({"nodes": 2})
@@ -103,7 +105,7 @@ def test_unprintable_characters_are_escaped():
     result = Result(1, "", {name: summary}, recording=Recording(scenario, Traffic(scenario)))
     result.exceptions, result.exception_count = [Raised(1, 0, "node1", name)], 1
     for html in (
-        history_page(History((name,), entries, 0, 1, 0, {name: name}, {job: 0}, {}), name),
+        history_page(History((name,), entries, 0, 1, 0, {name: name}, {}), name),
         run_page(scenario, result, [1], name),
     ):
         record = json.loads(re.search(r'id="record"[^>]*>(.*?)</script>', html)[1])
@@ -278,7 +280,13 @@ def lane_colours(browser, section: int, seconds: float) -> list[str]:
     """Return the colour of each pixel row of a section's lanes at a time."""
     script = """
         const [section, seconds] = arguments, canvas = document.querySelectorAll('.job canvas')[section];
-        const x = 84 + (film.origin + 1000 * seconds) / film.end * (canvas.width - 98);
+        const shown = now, cursorAt = (time) => {
+          find('scrubber').value = time;
+          find('scrubber').dispatchEvent(new Event('input'));
+          return parseFloat(canvas.nextSibling.style.left) + 1;
+        };
+        const x = cursorAt(film.origin + 1000 * seconds);
+        cursorAt(shown);
         const copy = new OffscreenCanvas(1, canvas.height - 42).getContext('2d');
         copy.drawImage(canvas, -Math.floor(x), -16);
         return [...copy.getImageData(0, 0, 1, copy.canvas.height).data];"""
@@ -304,6 +312,34 @@ def test_lanes_show_owners_and_overlap(browser, tmp_path) -> None:
     assert console_messages(browser) == []
 
 
+def test_page_shows_missed_ticks_and_whole_names_of_jobs_and_keys(browser, tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(sys, "path", list(sys.path))
+    flags = "simulate --nodes 2 --kill all:21s@11s --duration 44s --program"
+    arguments = [
+        *flags.split(),
+        "tests.cli.simulate.agents:with_ticks_and_keys",
+        "--html",
+        f"{tmp_path}/run.html",
+    ]
+    assert CliRunner().invoke(gossipgroups, arguments).exit_code == 0
+    visit(browser, (tmp_path / "run.html").as_uri())
+    seek(browser, 44)
+    assert [summary.text for summary in browser.find_elements("css selector", ".job summary")] == [
+        "job 'tenants' of 'readers', 10 keys at 44.0 s: 0 idle, 0 overlapping",
+        "periodic job 'report-of-the-whole-day' of 'readers' until 44.0 s: 13 due, 5 missed, 0 repeated",
+    ]
+    completed, missed, gap = browser.execute_script("return ['alive', 'text', 'gap'].map(colour)")
+    assert [lane_colours(browser, 1, time)[-1] for time in (5.2, 15.2)] == [completed, missed]
+    assert gap not in lane_colours(browser, 1, 8)
+    browser.execute_script(RECORD_TEXTS)
+    emulate(browser, 360, 900)  # redraws the charts
+    WebDriverWait(browser, WAIT, 0.02).until(lambda _: browser.execute_script("return texts.length"))
+    assert {f"tenant-{number}" for number in range(10)} <= {
+        text for _, text in browser.execute_script("return texts")
+    }
+    assert console_messages(browser) == []
+
+
 @pytest.mark.parametrize("width", [360, 1100])
 def test_history_with_thousands_of_shards_shows_short_gaps_and_overlaps(
     browser, tmp_path, width: int
@@ -324,7 +360,7 @@ def test_history_with_thousands_of_shards_shows_short_gaps_and_overlaps(
         JobChange(60, MARKUP, jobs[0], 700, "ended", "crashed"),
         Failure(99, None, MARKUP),
     ]
-    history = History(hosts, entries, 5, 99, 0, {host: host for host in hosts}, dict.fromkeys(jobs, 0), {})
+    history = History(hosts, entries, 5, 99, 0, {host: host for host in hosts}, {})
     (tmp_path / "run.html").write_text(history_page(history, MARKUP), "utf-8")
     visit(browser, (tmp_path / "run.html").as_uri(), width, motion="no-preference")
     assert browser.execute_script("return [now, find('play').textContent]") == [99_000, "Play"]
