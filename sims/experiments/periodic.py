@@ -19,7 +19,7 @@ from gossipgroups import Coordinator, run_every, run_in_one
 from gossipgroups.testing.clocks import WALL_TIME_AT_ZERO
 from sims.experiments.experiment import Experiment, Row, Scale, main
 from sims.harness.coordinators import Coordinators, simulate
-from sims.jobs.periodic.replicas import GROUP, KEY, Offer, Replicas, Work
+from sims.harness.replicas import GROUP, KEY, Offer, Replicas, Work
 from sims.measures.rows import numbers
 from sims.scripts.extras import require
 from sims.tables import Table

@@ -2,16 +2,25 @@
 
 from dataclasses import dataclass
 from random import Random
-from typing import Literal
+from typing import Literal, get_args
 
-Kind = Literal["stop", "cordon", "raise", "crash", "lose", "cut", "pause", "loss", "clock"]
+from gossipgroups import Config
+from sims.harness.programs import BACKENDS, Backend
+
+Kind = Literal[
+    "stop", "stop all", "cordon", "raise", "crash", "lose", "cut", "pause", "busy", "loss", "clock"
+]
+"""With "stop all", SIGTERM also ends the children of a process, as it does under systemd."""
 SCENARIOS: dict[str, tuple[Kind, ...]] = {
-    "deployments": ("stop", "stop", "cordon", "raise"),
+    "deployments": ("stop", "stop", "stop all", "cordon", "raise", "busy"),
     "clocks": ("clock", "clock", "stop", "crash"),
-    "failures": ("crash", "lose", "cut", "pause", "loss", "stop"),
-    "everything": ("stop", "cordon", "raise", "crash", "lose", "cut", "pause", "loss", "clock"),
+    "failures": ("crash", "lose", "cut", "pause", "busy", "loss", "stop"),
+    "everything": get_args(Kind),
 }
 CLOCK_STEPS = (-86_400, -3600, -100, -20, -3, 3, 20, 100, 3600, 86_400)
+DRAIN_TIMEOUT = Config.lan().drain_timeout
+GRACE = DRAIN_TIMEOUT / 2
+"""Seconds for which a stop lets a run go on. The other half of `drain_timeout` is for its cleanup."""
 
 
 @dataclass(frozen=True)
@@ -29,7 +38,7 @@ class Upset:
 
 @dataclass(frozen=True)
 class PeriodicCase:
-    """The upsets come one after another."""
+    """The upsets come one after another, except that a wrong clock or a busy process lasts into the next."""
 
     seed: int = 0
     hosts: str = "abc"
@@ -39,6 +48,17 @@ class PeriodicCase:
     """By how much each host's clock is ahead throughout."""
     upsets: tuple[Upset, ...] = ()
     in_asyncio: bool = False
+    in_threads: bool = False
+    heeds_stop: bool = True
+    """Otherwise a run ignores `stop` in threads, is one blocking call in asyncio, and is shielded in trio."""
+    cleanup: float = 0
+    """Seconds that a run takes to end once it has been interrupted."""
+    round_trip: float = 0
+    """That of all links, unless it is 0, which stands for the simulator's default."""
+
+    @property
+    def backend(self) -> Backend:
+        return "threads" if self.in_threads else "asyncio" if self.in_asyncio else "trio"
 
 
 def scenario_of(seed: int) -> str:
@@ -48,12 +68,18 @@ def scenario_of(seed: int) -> str:
 def draw(seed: int) -> PeriodicCase:
     """Return the case of a seed."""
     random = Random(seed)
-    hosts, period = "abcde"[: random.choice([3, 3, 4, 5])], random.choice([2, 5, 15, 40])
-    run_time = random.choice([0, 0.2, 1.5, 4, 8])
+    hosts, period = "abcde"[: random.choice([3, 3, 4, 5])], random.choice([2, 5, 15, 40, 40, 60])
+    backend, heeds_stop = random.choice(BACKENDS), random.random() < 0.5
+    run_times = [0, 0.2, 1.5, 4, 8]
+    if heeds_stop or backend != "trio":  # a stop need not await a shield for longer than `drain_timeout`
+        run_times += [7, 14, 25]
+    run_time = random.choice(run_times)
     skew = random.choice([0, 0.05, 1, 8])
     upsets = []
     for _ in range(random.randint(2, 5)):
-        kind, moment = random.choice(SCENARIOS[scenario_of(seed)]), random.choice([0, run_time])
+        kind = random.choice(SCENARIOS[scenario_of(seed)])
+        # The last of these lets the run end just as a stop loses its patience.
+        moment = random.choice([0, run_time, run_time * random.random(), run_time - GRACE])
         upsets.append(
             Upset(
                 kind,
@@ -64,4 +90,16 @@ def draw(seed: int) -> PeriodicCase:
             )
         )
     skews = tuple(round(random.uniform(-skew, skew), 3) for _ in hosts)
-    return PeriodicCase(seed, hosts, period, run_time, skews, tuple(upsets), random.random() < 0.5)
+    return PeriodicCase(
+        seed,
+        hosts,
+        period,
+        run_time,
+        skews,
+        tuple(upsets),
+        in_asyncio=backend == "asyncio",
+        in_threads=backend == "threads",
+        heeds_stop=heeds_stop,
+        cleanup=random.choice([0, 0, 1, 0.9 * GRACE]) if heeds_stop else 0,
+        round_trip=random.choice([0, 0, 0.2]),
+    )

@@ -1,40 +1,44 @@
 """The guarantee of docs/jobs.md#periodic-jobs, as measures of a trial."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import combinations
 
-from gossipgroups import Config
 from gossipgroups.jobs.rules.ticks import MAX_SKEW
-from sims.jobs.periodic.replicas import Run
+from sims.jobs.periodic.cases import GRACE
 from sims.jobs.periodic.trial import SAMPLING, Span, Trial
+from sims.jobs.periodic.work import Run
 from sims.jobs.readings import Reading
 
 NEWS_TIME = 2.0
 """Seconds within which the other callers hear of a run's end, or an orderly handover completes."""
+HANDOVER_TRIPS = 8
+"""The round trips that a handover adds to that. As in `plain.bounds`, each of four writes takes two."""
 TAKEOVER_TIME = 35.0
 """Seconds within which a job runs again after its owner has fallen silent."""
 SILENCES = ("lose", "cut", "pause", "loss")
+STOPS = ("stop", "stop all")
+ROUNDING = 1e-6
 
 
 def measure(trial: Trial) -> list[Reading]:
     """Return the readings. Each count has the bound 0."""
     found: dict[str, Sequence[object]] = {
+        "errors": trial.programs.errors,
         "wrong ticks": list(_wrong_ticks(trial)),
         "repeats": list(_repeats(trial)),
         "overlaps": list(_overlaps(trial)),
         "interruptions": list(_interruptions(trial)),
     }
-    return [*(Reading(name, len(runs), 0, runs[:1]) for name, runs in found.items()), _lateness(trial)]
+    return [*(Reading(name, len(runs), 0, runs[:1]) for name, runs in found.items()), *_waits(trial)]
 
 
 def _wrong_ticks(trial: Trial) -> Iterator[Run]:
     """A run is for a tick of the schedule that has come, and is the latest such, by its owner's clock."""
     for run in trial.runs:
-        assert run.tick is not None
         is_current = (
             run.tick <= run.wall_time + 0.001 and run.wall_time < run.tick + trial.case.period + 0.001
         )
-        has_jumped = _spans(trial, run.began, run.began, "clock", "pause", host=run.host)
+        has_jumped = _spans(trial, run.began, run.began, "clock", "pause", "busy", host=run.host)
         if run.tick % trial.case.period or not (is_current or has_jumped):
             yield run
 
@@ -57,35 +61,47 @@ def _overlaps(trial: Trial) -> Iterator[tuple[Run, Run]]:
 
 
 def _interruptions(trial: Trial) -> Iterator[Run]:
-    """A handover lets a short run finish, and nothing but a handover or a failure interrupts a long one."""
-    handovers = ("stop", "cordon") if trial.case.run_time >= Config.lan().drain_timeout / 2 else ()
+    """Only a failure, or a stop that has lost its patience with a run that can clean up, interrupts one."""
+    case = trial.case
     for run in trial.runs:
-        if not run.is_complete and run.ended < trial.ended:
-            causes = _spans(trial, run.began - NEWS_TIME, run.ended, "crash", *handovers, host=run.host)
-            if not causes + _spans(trial, run.began - TAKEOVER_TIME, run.ended, *SILENCES):
-                yield run
+        if run.is_complete or run.has_lost_child or run.ended >= trial.ended:
+            continue
+        stops = _spans(trial, run.began, run.ended, *STOPS, host=run.host)
+        is_too_long = any(run.began + case.run_time >= stop.began + GRACE - ROUNDING for stop in stops)
+        has_crashed = _spans(trial, run.began, run.ended, "crash", host=run.host)
+        was_silent = _spans(trial, run.began - TAKEOVER_TIME, run.ended, *SILENCES)
+        if not ((is_too_long and case.heeds_stop) or has_crashed or was_silent):
+            yield run
 
 
-def _lateness(trial: Trial) -> Reading:
-    """Return the longest time for which a tick was due on every clock, and nothing kept it from running."""
-    period, waited, worst = trial.case.period, 0.0, Reading("lateness", 0, NEWS_TIME)
-    for now, slowest_clock in trial.samples:
+def _waits(trial: Trial) -> Iterable[Reading]:
+    """Return the longest time for which a tick was due on every clock, and nothing kept it from running.
+
+    A wait counts under "lost ticks" if it begins with an interrupted tick, and else under "lateness".
+    """
+    if not trial.runs:
+        return [Reading("lateness", trial.ended, NEWS_TIME, "no tick has run")]
+    period, waited = trial.case.period, 0.0
+    bound = NEWS_TIME + HANDOVER_TRIPS * trial.case.round_trip
+    worst = {name: Reading(name, 0, bound) for name in ("lateness", "lost ticks")}
+    for now, slowest_clock, owner in trial.samples:
         tick = slowest_clock - slowest_clock % period
         begun = [run for run in trial.runs if run.began <= now]
         # A clock that was ahead has run ticks early.
-        has_run = any(
-            run.is_complete and 0 <= (run.tick or 0) - tick <= MAX_SKEW / 1000 + period for run in begun
-        )
+        has_run = any(run.is_complete and 0 <= run.tick - tick <= MAX_SKEW / 1000 + period for run in begun)
         is_served = has_run or not begun or any(now < run.ended for run in begun)
         # A tick from the future is discarded when its run has ended. The one that replaces it is not run.
         has_discarded = _far_clocks(trial, now - period, now) or any(
-            now - period <= run.ended <= now and (run.tick or 0) - tick > MAX_SKEW / 1000 for run in begun
+            now - period <= run.ended <= now and run.tick - tick > MAX_SKEW / 1000 for run in begun
         )
-        is_excused = has_discarded or _spans(trial, now - TAKEOVER_TIME, now, *SILENCES)
+        is_busy = _spans(trial, now, now, "busy", host=owner)
+        is_excused = has_discarded or is_busy or _spans(trial, now - TAKEOVER_TIME, now, *SILENCES)
+        if not waited:
+            name = "lost ticks" if any(run.tick == tick for run in begun) else "lateness"
         waited = 0 if is_served or is_excused else waited + SAMPLING
-        if waited > worst.value:
-            worst = worst._replace(value=waited, detail=f"the tick {tick:.0f} at {now:.1f} s")
-    return worst if trial.runs else worst._replace(value=trial.ended, detail="no tick has run")
+        if waited > worst[name].value:
+            worst[name] = Reading(name, waited, bound, f"the tick {tick:.0f} at {now:.1f} s")
+    return worst.values()
 
 
 def _spans(trial: Trial, start: float, end: float, *kinds: str, host: str | None = None) -> list[Span]:

@@ -1,18 +1,15 @@
-"""Replicas of a program with periodic work, and a record of each run of that work."""
+"""Replicas of an asyncio program with periodic work, and a record of each run of that work."""
 
 import asyncio
-import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from datetime import datetime
 from functools import partial
-from math import inf
 from typing import Any
 
 import trio
 
 from gossipgroups import Coordinator, runners
-from gossipgroups.testing.clocks import WALL_TIME_AT_ZERO
 from sims.harness.coordinators import Coordinators
 
 GROUP, KEY = "workers", "report"
@@ -22,21 +19,14 @@ Offer = Callable[[Coordinator, Work], Awaitable[object]]
 """Has the work done periodically."""
 
 
-class Planned(Exception):
-    """The work fails because the script says so."""
-
-
 @dataclass
 class Run:
-    """One call of the work. `tick` and `wall_time` are its host's, and the other times are virtual."""
+    """One call of the work."""
 
     host: str
-    tick: float | None
-    wall_time: float
     began: float
-    ended: float = inf
     is_complete: bool = False
-    """Whether it has returned or raised, instead of being interrupted."""
+    """Whether it has returned, instead of being interrupted."""
 
 
 @dataclass
@@ -46,12 +36,9 @@ class Replicas:
     processes: Coordinators
     offer: Offer
     run_time: float
-    in_asyncio: bool = True
     options: dict[str, Any] = field(default_factory=dict)
     """Those of the coordinators."""
     runs: list[Run] = field(default_factory=list)
-    is_failing: bool = False
-    offsets: dict[str, float] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         self._now = trio.lowlevel.current_clock().current_time  # asyncio's tasks cannot ask trio
@@ -61,7 +48,7 @@ class Replicas:
             await coordinator.join_group(GROUP, create=True)
             await self.offer(coordinator, partial(self._work, host))
 
-        self.processes.launch(host, program, in_asyncio=self.in_asyncio, **self.options)
+        self.processes.launch(host, program, in_asyncio=True, **self.options)
 
     async def stop(self, host: str) -> None:
         await self.processes.stop(host).exited.wait()
@@ -79,13 +66,6 @@ class Replicas:
             self.start(host)
             await trio.sleep(5)
 
-    def set_clock(self, host: str, offset: float) -> None:
-        self.offsets[host] = offset
-        self.processes.network.set_clock_offset(host, offset)
-
-    def wall_time(self, host: str) -> float:
-        return WALL_TIME_AT_ZERO + self._now() + self.offsets.get(host, 0)
-
     def owner(self) -> str:
         """Return the host that owns the job, or else the one that ran the work last, or else any."""
         up = self.processes.up
@@ -95,12 +75,6 @@ class Replicas:
         return next((run.host for run in reversed(self.runs) if run.host in up), min(up))
 
     async def _work(self, host: str, tick: datetime | None = None) -> None:
-        run = Run(host, None if tick is None else tick.timestamp(), time.time(), self._now())
-        self.runs.append(run)
-        try:
-            await (asyncio if self.in_asyncio else trio).sleep(self.run_time)
-            run.is_complete = True
-            if self.is_failing:
-                raise Planned
-        finally:
-            run.ended = self._now()
+        self.runs.append(run := Run(host, self._now()))
+        await asyncio.sleep(self.run_time)
+        run.is_complete = True

@@ -1,0 +1,79 @@
+"""The search with `--periodic` passes in each back end, and finds the known faults of the rules."""
+
+from dataclasses import replace
+
+import pytest
+
+from sims.jobs import PeriodicCase, Upset, check_ticks
+
+pytestmark = [pytest.mark.long, pytest.mark.usefixtures("untraced")]
+
+BACKENDS = {"trio": {}, "asyncio": {"in_asyncio": True}, "threads": {"in_threads": True}}
+STOPPED = PeriodicCase(period=20, run_time=8, upsets=(Upset("stop", None, 1, 2),))
+
+
+def known_fault(case, reason, name):
+    mark = pytest.mark.xfail(strict=True, raises=AssertionError, reason=reason)
+    return pytest.param(case, marks=mark, id=name)
+
+
+@pytest.mark.parametrize("backend", BACKENDS)
+def test_run_that_heeds_its_stop_cleans_up_and_is_then_repeated(backend):
+    trial = check_ticks(replace(STOPPED, cleanup=3, round_trip=0.2, **BACKENDS[backend]))
+    (interrupted,) = (run for run in trial.runs if not run.is_complete and run.ended < trial.ended)
+    _, repeated = (run for run in trial.runs if run.tick == interrupted.tick)
+    assert interrupted.ended - trial.spans[0].began == pytest.approx(5 + 3, abs=0.5)
+    assert repeated.is_complete
+
+
+def test_busy_owner_keeps_its_run():
+    trial = check_ticks(replace(STOPPED, upsets=(Upset("busy", None, 1, 15),)))
+    (run,) = (run for run in trial.runs if run.began < trial.spans[0].began < run.ended)
+    assert run.is_complete
+    assert run.ended >= trial.spans[0].ended
+
+
+def test_case_that_an_earlier_release_printed_replays():
+    upsets = (
+        Upset(kind="stop", host=None, after_tick=1.1917, length=15, offset=0),
+        Upset(kind="clock", host="a", after_tick=1.2319, length=2, offset=3600),
+    )
+    skews = (-1.761, -7.758, 4.436)
+    case = PeriodicCase(
+        seed=3, hosts="abc", period=5, run_time=1.5, skews=skews, upsets=upsets, in_asyncio=True
+    )
+    assert len(check_ticks(case).spans) == 2
+
+
+@pytest.mark.parametrize(
+    "case",
+    [
+        known_fault(
+            replace(STOPPED, upsets=(Upset("cordon", None, 1, 10),)),
+            "interruptions: a cordon cancels the run after 5 s, although nothing has to stop",
+            "cordon",
+        ),
+        known_fault(
+            replace(STOPPED, upsets=(Upset("stop all", None, 1, 2),)),
+            "lost ticks: a run that raises because the stop has ended its child counts as complete",
+            "child is stopped too",
+        ),
+        known_fault(
+            replace(STOPPED, in_threads=True, heeds_stop=False),
+            "repeats: a thread that returns after `stop` is set counts as cancelled, though it never looked",
+            "thread finishes",
+        ),
+        known_fault(
+            replace(STOPPED, in_asyncio=True, heeds_stop=False),
+            "repeats: the stop awaits `to_thread_and_wait`, and then cancels the run that it has completed",
+            "blocking call finishes",
+        ),
+        known_fault(
+            replace(STOPPED, in_threads=True, heeds_stop=False, run_time=14),
+            "interruptions: after `drain_timeout`, the process exits in the middle of the thread's work",
+            "thread outlasts the stop",
+        ),
+    ],
+)
+def test_each_tick_completes_once(case):
+    check_ticks(case)
