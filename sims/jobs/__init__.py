@@ -18,6 +18,9 @@ from sims.jobs.fleet.cases import (
     Wait,
 )
 from sims.jobs.fleet.cluster import Fleet
+from sims.jobs.keys import measures as key_measures
+from sims.jobs.keys.cases import Change, KeysCase
+from sims.jobs.keys.trial import KeysTrial
 from sims.jobs.network import measures as network_measures
 from sims.jobs.network.cases import (
     Call,
@@ -51,6 +54,7 @@ __all__ += ["Drain", "Past", "Reweigh", "ShareCase", "Unstick"]
 __all__ += ["Call", "Cancel", "Cordon", "Cut", "End", "Loss", "Machine", "NetworkCase"]
 __all__ += ["Reload", "Split", "Stall", "Start"]
 __all__ += ["PeriodicCase", "Upset", "check_ticks"]
+__all__ += ["Change", "KeysCase", "check_keys"]
 
 
 def play(case: Case) -> tuple[Cluster, dict[str, Reading]]:
@@ -78,6 +82,12 @@ def check(case: Case) -> Cluster:
 def check_ticks(case: PeriodicCase) -> Trial:
     """Like `check`, for a periodic job."""
     _require(guarantee.measure(trial := Trial(case).play()), f"check_ticks({case})")
+    return trial
+
+
+def check_keys(case: KeysCase) -> KeysTrial:
+    """Like `check`, for named keys."""
+    _require(key_measures.measure(trial := KeysTrial(case).play()), f"check_keys({case})")
     return trial
 
 

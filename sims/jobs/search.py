@@ -10,6 +10,9 @@ from dataclasses import dataclass, field
 
 from sims.jobs import play
 from sims.jobs.fleet import cases as fleet
+from sims.jobs.keys import cases as keys
+from sims.jobs.keys import measures as key_measures
+from sims.jobs.keys.trial import KeysTrial
 from sims.jobs.network import draws as network
 from sims.jobs.network.cluster import NetworkCluster
 from sims.jobs.network.measures import count_excuses
@@ -48,6 +51,8 @@ def try_seed(seed: int, mode: str, *, has_majority: bool) -> Finding:
             _play_requests(finding)
         elif mode == "periodic":
             _play_periodic(finding)
+        elif mode == "share" and not has_majority and keys.is_drawn_by(seed):
+            _play_keys(finding)
         else:
             cases = {"plain": plain, "fleet": fleet, "share": share, "network": network}[mode]
             case = cases.draw(seed, has_majority=has_majority)
@@ -72,6 +77,13 @@ def _play_requests(finding: Finding) -> None:
     finding.tally = ledger.tally
     for rule, _, text in (line.partition(": ") for line in ledger.broken[:3]):
         finding.readings.append(Reading(rule, 1, 0, text))
+
+
+def _play_keys(finding: Finding) -> None:
+    case = keys.draw(finding.seed)
+    finding.scenario, finding.schedule = keys.scenario_of(finding.seed), f"check_keys({case})"
+    readings = key_measures.measure(KeysTrial(case).play())
+    finding.readings = [one._replace(detail=str(one.detail)) for one in readings]
 
 
 def _play_periodic(finding: Finding) -> None:
