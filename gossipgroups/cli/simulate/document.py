@@ -64,7 +64,8 @@ def build(document: Mapping[str, Any]) -> Scenario:
     nodes = values.count(document.get("nodes", DEFAULT_NODES), "nodes", MAX_NODES)
     zones = _zones(document.get("zones", 1), nodes)
     preset = parse_preset(document.get("preset", "lan"))
-    config = apply_overrides(PRESETS[preset](), document.get("config", {}))
+    overrides = document.get("config", {})
+    config = apply_overrides(PRESETS[preset](), overrides)
     latency = document.get("latency", DEFAULT_LATENCY)
     if "zone_latency" in document and len(zones) == 1:
         raise InvalidValue("zone_latency has no effect with one zone; set zones too")
@@ -100,6 +101,7 @@ def build(document: Mapping[str, Any]) -> Scenario:
         phases=(start_up, *phases),
         duration=duration,
         job=job,
+        stated=frozenset(overrides).union(document.keys() & {"preset"}),
     )
 
 

@@ -69,20 +69,15 @@ NO_TICK = (
 )
 
 
-def describe(scenario: Scenario) -> str:
+def describe(scenario: Scenario, *, has_own_config: bool = False) -> str:
     """Describe the cluster and its network in one sentence."""
     zones = f" in {len(scenario.zones)} zones" if len(scenario.zones) > 1 else ""
-    preset = asdict(PRESETS[scenario.preset]())
-    overrides = [
-        f"{name}={format_field(value, 's' if is_duration(name) else '')}"
-        for name, value in asdict(scenario.config).items()
-        if value != preset[name]
-    ]
+    config = "the program's own Config" if has_own_config else _describe_config(scenario)
     latency = f"latency {_milliseconds(scenario.latency)}"
     if scenario.zone_latency != scenario.latency:
         latency += f" ({_milliseconds(scenario.zone_latency)} between zones)"
     size = counted(scenario.nodes, "node") + zones
-    settings = [size, f"{scenario.preset} preset", *overrides, latency, f"{100 * scenario.loss:g}% loss"]
+    settings = [size, config, latency, f"{100 * scenario.loss:g}% loss"]
     if (job := scenario.job) is not None:
         settings.append(counted(job.shards or 1, "shard"))
         if job.majority is not None:
@@ -90,6 +85,16 @@ def describe(scenario: Scenario) -> str:
         if job.min_members > 1:
             settings.append(f"at least {job.min_members} members")
     return f"{', '.join(settings)}, {scenario.duration:g} s"
+
+
+def _describe_config(scenario: Scenario) -> str:
+    preset = asdict(PRESETS[scenario.preset]())
+    overrides = [
+        f"{name}={format_field(value, 's' if is_duration(name) else '')}"
+        for name, value in asdict(scenario.config).items()
+        if value != preset[name]
+    ]
+    return ", ".join([f"{scenario.preset} preset", *overrides])
 
 
 def describe_runs(seeds: Sequence[int], engine: str = COORDINATORS) -> str:
@@ -256,7 +261,8 @@ def _group_titles(result: Result) -> dict[str, str]:
 
 def report(scenario: Scenario, result: Result, source: str) -> str:
     """Return the summary of all groups, jobs and exceptions for a terminal."""
-    parts = [fill(f"{describe(scenario)}. {source}", WIDTH, break_on_hyphens=False)]
+    description = describe(scenario, has_own_config=result.has_own_config)
+    parts = [fill(f"{description}. {source}", WIDTH, break_on_hyphens=False)]
     for group, title in _group_titles(result).items():
         heading = [title] if title else []
         parts.append("\n".join([*heading, *_group_lines(scenario, result.groups[group])]))

@@ -41,6 +41,8 @@ class Result:
     warnings: list[str] = field(default_factory=list)
     """Reasons why the figures may not answer the user's question."""
     engine: str = COORDINATORS
+    has_own_config: bool = False
+    """Whether a program ran with other settings than the scenario's."""
 
     @property
     def summary(self) -> Summary:
@@ -59,3 +61,4 @@ class Result:
         self.exception_count += other.exception_count
         self.traceback = self.traceback or other.traceback
         self.warnings = self.warnings or other.warnings
+        self.has_own_config |= other.has_own_config

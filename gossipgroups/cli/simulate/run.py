@@ -10,6 +10,7 @@ from functools import partial
 
 import trio
 
+from gossipgroups.cli.simulate import variables
 from gossipgroups.cli.simulate.naming import listed
 from gossipgroups.cli.simulate.network import ScenarioNetwork
 from gossipgroups.cli.simulate.observer import Observer
@@ -37,7 +38,12 @@ def simulate(
     """Run a scenario with `program`, or the built-in workload. `on_second` is called every virtual second."""
     sockets = program is not None and program.sockets
     wait_warnings: list[str] = []
-    with _silenced(), ScenarioNetwork(scenario, seed, sockets=sockets) as network:
+    environment = variables.for_workload() if program is None else variables.for_program(scenario)
+    with (
+        _silenced(),
+        variables.applied(environment),
+        ScenarioNetwork(scenario, seed, sockets=sockets) as network,
+    ):
         function, backend = (partial(workload, scenario), "trio") if program is None else program.load()
         observer = Observer(scenario, seed, network.traffic, is_custom=program is not None, record=record)
         run = runner_of(network, backend)
@@ -50,6 +56,11 @@ def simulate(
         except BaseExceptionGroup as group:  # trio wraps Ctrl-C
             raise first_exception(group) from None
     result = observer.finish(network.trace.hexdigest())
+    if "preset" in scenario.stated and variables.has_refused_preset(result):
+        # The preset still times the warm-up and the faults, which a program with `Config.wan()` needs.
+        scenario = replace(scenario, stated=scenario.stated - {"preset"})
+        return simulate(scenario, seed, program, record=record, on_second=on_second)
+    result.has_own_config = bool(network.configs - {scenario.config})
     if result.exceptions and cluster.errors:
         _, _, first_error = cluster.errors[0]
         result.traceback = _format_traceback(first_error)
@@ -176,5 +187,5 @@ def _warnings(
     if fields:
         yield (
             f"the program's Config differs from the scenario's in {listed(sorted(fields))}. The program's "
-            "applies; --preset and --set only time the warm-up and the faults"
+            "applies; pass the same values to --preset and --set, which also time the warm-up and the faults"
         )

@@ -111,6 +111,8 @@ class Scenario:
     duration: float
     job: Job | None = None
     """The shards that the built-in workload runs."""
+    stated: frozenset[str] = frozenset()
+    """The fields of `config` that the user has set, and "preset" if that was chosen."""
 
     @property
     def warm_up(self) -> int:

@@ -41,6 +41,12 @@ def in_threads(argv=None):
         time.sleep(1e6)
 
 
+async def with_own_config(host):
+    async with gossipgroups.open_coordinator(host, config=gossipgroups.Config.wan()) as coordinator:
+        await coordinator.join_group("readers", create=True)
+        await trio.sleep_forever()
+
+
 async def in_two_groups(host):
     """Only two hosts join "planners", and one of them leaves it at time 5."""
     async with gossipgroups.open_coordinator(host) as coordinator:

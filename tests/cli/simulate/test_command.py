@@ -1,6 +1,7 @@
 """Tests for `gossipgroups simulate`. `tests/sims/test_run.py` covers what it shares with `sims run`."""
 
 import json
+import os
 import subprocess
 import sys
 from functools import cache
@@ -212,6 +213,40 @@ def test_program_gets_figures_for_its_group_and_job(program: str) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.parametrize(
+    "program", ["in_trio", "in_asyncio --backend asyncio", "in_threads", "with_own_config"]
+)
+def test_preset_and_settings_reach_the_program(program: str, monkeypatch) -> None:
+    monkeypatch.delenv("GOSSIPGROUPS_PRESET", raising=False)
+    settings = "--preset wan --set probe_period=4s --set doubt_timeout=forever"
+    found = report(f"--nodes 2 --duration 20s {settings} --program {AGENTS}:{program}")
+    assert (found["exceptions"], found["warnings"]) == ([], [])
+    # A node sends a ping and an acknowledgement in each probe period.
+    assert found["phases"][1]["sides"]["all"]["datagrams_per_node_second"] == pytest.approx(0.5, abs=0.1)
+    assert "GOSSIPGROUPS_PRESET" not in os.environ
+
+
+@pytest.mark.long
+def test_title_omits_a_preset_that_the_program_has_not_used(tmp_path: Path) -> None:
+    flags = f"--nodes 1 --duration 1s --program {AGENTS}:with_own_config --html {tmp_path}/run.html"
+    assert invoke(f"{flags} --preset wan").stdout.startswith("1 node, wan preset, ")
+    assert invoke(f"{flags} --preset local").stdout.startswith("1 node, the program's own Config, ")
+    assert "local preset" not in (tmp_path / "run.html").read_text("utf-8")
+
+
+@pytest.mark.long
+def test_variables_of_the_shell_reach_only_a_program_and_yield_to_flags(monkeypatch) -> None:
+    flags = "--nodes 2 --duration 1s"
+    expected = invoke(flags).stdout
+    monkeypatch.setenv("GOSSIPGROUPS_PRESET", "local")
+    monkeypatch.setenv("GOSSIPGROUPS_PROBE_PERIOD", "2s")
+    assert invoke(flags).stdout == expected
+    result = invoke(f"{flags} --preset lan --program {AGENTS}:in_trio")
+    assert "differs from the scenario's in probe_period. " in result.stderr
+    assert os.environ["GOSSIPGROUPS_PRESET"] == "local"
+
+
+@pytest.mark.long
 def test_member_id_that_outlives_its_process_does_not_hide_the_successor() -> None:
     found = report(f"--nodes 3 --power-off 1:100ms@1s --duration 15s --program {AGENTS}:in_threads")
     others = found["phases"][2]["sides"]["others"]
@@ -295,7 +330,7 @@ def test_seed_determines_a_programs_random_numbers() -> None:
     [
         ("returning", "ended by itself on node1, node2, first at -25.000 s"),
         ("returning", "joined no group"),
-        ("in_trio --set fanout=2", "differs from the scenario's in fanout"),
+        ("with_own_config", "the program's Config differs from the scenario's in "),
         ("named_by_process", "share os.getpid()"),
         ("opening_a_socket", "cannot simulate the program"),
     ],
