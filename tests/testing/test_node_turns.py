@@ -13,6 +13,7 @@ import trio
 from gossipgroups.protocol.ids import Address
 from gossipgroups.testing import NotSimulated, Schedule, SimulatedNetwork
 from gossipgroups.testing.real_threads import TASKS
+from gossipgroups.testing.sockets import Packet
 from gossipgroups.testing.threads import turns as virtual_time
 from gossipgroups.transport.network import current_network
 
@@ -70,6 +71,16 @@ async def test_simultaneous_requests_get_one_turn_which_replaces_the_timer(autoj
         turns.request(trio.current_time())
         await trio.sleep(2.25)
     assert times == [0, 0.5, 1.5, 2.5]
+
+
+async def test_packet_that_a_task_puts_in_the_socket_gets_a_turn_at_once(autojump_clock, network):
+    """The firewalls of `sims.jobs` do so."""
+    times, address = [], Address("10.0.0.1", 7946)
+    async with running(network, lambda: times.append(trio.current_time())):
+        await trio.sleep(0.5)
+        network._udp.sockets[address].deliver(Packet(address, address, b""))
+        await trio.sleep(0.25)
+    assert times == [0, 0.5]
 
 
 @pytest.mark.parametrize("busy", [False, True])
