@@ -28,13 +28,17 @@ from sims.jobs.network.cases import (
     Cordon,
     Cut,
     End,
+    Enlist,
     Loss,
     Machine,
     NetworkCase,
+    Plug,
     Reload,
+    Resolve,
     Split,
     Stall,
     Start,
+    Unplug,
 )
 from sims.jobs.network.cluster import NetworkCluster
 from sims.jobs.periodic import guarantee
@@ -52,7 +56,7 @@ __all__ = ["Case", "Fault", "Majority", "Work", "breaks", "check", "play"]
 __all__ += ["Distribute", "FleetCase", "Leave", "Outage", "Replace", "Restart", "Return", "Verify", "Wait"]
 __all__ += ["Drain", "Past", "Reweigh", "ShareCase", "Unstick"]
 __all__ += ["Call", "Cancel", "Cordon", "Cut", "End", "Loss", "Machine", "NetworkCase"]
-__all__ += ["Reload", "Split", "Stall", "Start"]
+__all__ += ["Enlist", "Plug", "Reload", "Resolve", "Split", "Stall", "Start", "Unplug"]
 __all__ += ["PeriodicCase", "Upset", "check_ticks"]
 __all__ += ["Change", "KeysCase", "check_keys"]
 

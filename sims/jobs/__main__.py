@@ -27,7 +27,7 @@ DEFAULT_CPU_SECONDS = 100
 @click.argument("count", type=click.IntRange(1), required=False)
 @click.option("--fleet", is_flag=True, help="Replace machines and seeds, and look for ghosts and splits too.")
 @click.option("--share", is_flag=True, help="Add drains, slow loads, changing weights and named keys.")
-@click.option("--network", is_flag=True, help="Add partitions, firewalls, NAT, stalls and lost machines.")
+@click.option("--network", is_flag=True, help="Add partitions, NAT, stalls, DNS errors, moves and cordons.")
 @click.option("--requests", is_flag=True, help="Check the guarantees of ask_owner instead.")
 @click.option("--periodic", is_flag=True, help="Check the guarantee of run_every instead.")
 @click.option("--majority", is_flag=True, help="Give the jobs a majority lease.")

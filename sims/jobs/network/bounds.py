@@ -1,6 +1,6 @@
 """What default jobs promise under network faults, in the terms of `plain.bounds`. Times are in seconds."""
 
-from sims.jobs.network.cases import End, NetworkCase, Start
+from sims.jobs.network.cases import End, NetworkCase, Plug, Resolve, Start
 from sims.jobs.plain.bounds import LEASE_PERIODS, handover, held, reunion
 from sims.jobs.plain.cases import Work
 
@@ -11,6 +11,9 @@ REPLACEMENT_PERIODS = 120
 PAIR_REPLACEMENT_PERIODS = 70
 SETTLING_PERIODS = 8
 """Probe periods beyond the hold time for which a replacement is up before the next machine goes off."""
+LOOKUP_INTERVAL = 30.0
+"""Seconds after which a running node resolves its seeds again."""
+LOOKUP_TIMEOUT = 60.0
 
 
 def time_to_be_found(case: NetworkCase) -> float:
@@ -25,6 +28,12 @@ def hold_time(case: NetworkCase, host: str) -> float:
     """How long a host's runs outlast a cut. Its founders wait as long if some listed hosts are silent."""
     config = case.config_of(host)
     return LEASE_PERIODS * config.probe_period + config.drain_timeout
+
+
+def first_run(case: NetworkCase) -> float:
+    """How long a cold start takes once most listed hosts are up and have an address, and the rest are off."""
+    hold = max(hold_time(case, host) for host in case.machines)
+    return time_to_be_found(case) + hold + case.cleanup + handover(case) * len(case.slots)
 
 
 def retirement(case: NetworkCase) -> float:
@@ -60,6 +69,8 @@ def idle(case: NetworkCase, work: Work) -> float:
         return handover(case) * (1 + exits)
     if case.promise == "tie":  # the changes are far apart, but a restart is two
         return handover(case) * 3 + (reunion(case) if _restarts_seed(case) else 0.0)
+    if case.promise == "growth":
+        return handover(case) * (1 + len(case.slots) - len(case.hosts))
     lost = sum(slot.lower() in case.lost for slot in case.hosts)
     return detection(case, lost) + held(case, work) + handover(case) * (1 + lost)
 
@@ -81,4 +92,12 @@ def recovery(case: NetworkCase, work: Work) -> float:
     processes = len(case.hosts) + sum(isinstance(step, Start) for step in case.steps)
     probing = processes * config.probe_period * (1 + config.awareness_limit)
     suspicion = config.probe_period * config.suspicion_multiplier * config.suspicion_max_factor
-    return reunion(case) + probing + suspicion + held(case, work) + case.cleanup + 2 * handover(case)
+    meeting = _lookups(case) + reunion(case)
+    return meeting + probing + suspicion + held(case, work) + case.cleanup + 2 * handover(case)
+
+
+def _lookups(case: NetworkCase) -> float:
+    """How long the nodes may take to learn the addresses of their seeds, after the steps."""
+    if any(isinstance(step, Resolve) and step.error == "timeout" for step in case.steps):
+        return LOOKUP_TIMEOUT + LOOKUP_INTERVAL
+    return LOOKUP_INTERVAL if any(isinstance(step, Resolve | Plug) for step in case.steps) else 0.0

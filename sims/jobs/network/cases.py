@@ -91,6 +91,40 @@ class Start(Replayable):
     is_calling: bool = True
     replaces: str = ""
     """The host from which it takes over the name and port in the list of seeds, if that was listed."""
+    uncordons: bool = False
+    """Whether its program lifts the cordon of its host as soon as its coordinator has started."""
+
+
+@dataclass(frozen=True, repr=False)
+class Enlist(Replayable):
+    """These hosts are added to the seeds: at once to a service's name, otherwise for later processes."""
+
+    hosts: str
+
+
+@dataclass(frozen=True, repr=False)
+class Unplug(Replayable):
+    """A host loses its address, whether or not it has processes."""
+
+    host: str
+
+
+@dataclass(frozen=True, repr=False)
+class Plug(Replayable):
+    """A host gets its last address back, or moves to a new one. Its name follows at once."""
+
+    host: str
+    is_new_address: bool = False
+
+
+@dataclass(frozen=True, repr=False)
+class Resolve(Replayable):
+    """From now on, the resolvers of `askers` answer like this for the names of `hosts`, or for all names."""
+
+    askers: str
+    error: str = ""
+    """One of those in `resolvers.py`, or none. A host always resolves its own name."""
+    hosts: str = ""
 
 
 @dataclass(frozen=True, repr=False)
@@ -114,34 +148,48 @@ class Cordon(Replayable):
     host: str
     by: str
     is_set: bool = True
+    is_command: bool = False
+    """Whether an operator on the host of `by` passes the host's name to the command instead."""
 
 
-Step = Split | Cut | Reload | Loss | Stall | End | Start | Call | Cancel | Cordon | Wait
+NetworkStep = Split | Cut | Reload | Loss | Unplug | Plug | Resolve
+Step = NetworkStep | Stall | End | Start | Enlist | Call | Cancel | Cordon | Wait
 
 
 @dataclass(frozen=True, repr=False)
 class NetworkCase(Case):
     """One schedule. `hosts` are the first processes, and all but those in `SEEDS` are workers.
 
-    After the steps, the network splits into `last_sides`, all workers call, and a side with a majority must
-    run every shard. Then it heals, the processes that have ended start again, and every shard must run once.
+    A host in `seeds` is off until its first process starts. Without `hosts`, the steps are a cold start.
+
+    After the steps, every host has an address and resolves all names. The network splits into `last_sides`,
+    all workers call, and a side with a majority must run every shard. Then it heals, the processes that have
+    ended start again, and every shard must run once.
     """
 
     steps: tuple[Step, ...] = ()
     last_sides: tuple[str, ...] = ()
     promise: str = ""
-    """The progress that is due during the steps: "exits", "lost", "tie", "stalls" or "replacement"."""
+    """What is due during the steps. It is the name of a scenario in `draws.py`."""
     special: tuple[Machine, ...] = ()
     not_calling: str = ""
     """The first processes that make no call until a step tells them to."""
     idle_timeout: float | None = None
     """Seconds after which the firewalls between all hosts forget an idle TCP connection."""
+    naming: str = "aliases"
+    """Whether the seeds are "aliases", the names of the "hosts", or the one name of a "service".
+
+    Only aliases resolve without fail, and work with NAT and with `Start.replaces`. Otherwise the workers have
+    default member ids, and each daemon has the name of its host.
+    """
+    stopped_services: int = 0
+    """How many further names among the seeds stand for nothing, as in a project of Docker Compose."""
 
     @property
     def slots(self) -> str:
         """All processes, including those that start later."""
         started = (step.slot for step in self.steps if isinstance(step, Start))
-        return "".join(dict.fromkeys([*self.hosts, *started]))
+        return "".join(dict.fromkeys([*self.hosts, *started, *self.seeds]))
 
     @property
     def machines(self) -> str:

@@ -1,7 +1,6 @@
 """Plays a schedule of network faults through the public API."""
 
 from collections.abc import Callable, Collection, Iterable
-from contextlib import suppress
 from dataclasses import asdict, dataclass, field, fields, replace
 from functools import partial
 from itertools import permutations
@@ -11,34 +10,42 @@ from typing import Any
 import trio
 from trio import current_time as now
 
-from gossipgroups import Address, Config, CoordinatorClosed
+from gossipgroups import Address, Config
 from gossipgroups.api.base import snapshot_of
 from gossipgroups.process.logs import error_hook
 from gossipgroups.testing.process import Process, current_process
 from sims.jobs.fleet.cases import SEEDS, Wait
 from sims.jobs.network import bounds
+from sims.jobs.network.addresses import HostNetwork
 from sims.jobs.network.cases import (
     Call,
     Cancel,
     Cordon,
     Cut,
     End,
+    Enlist,
     Loss,
     NetworkCase,
+    NetworkStep,
+    Plug,
     Reload,
+    Resolve,
     Split,
     Stall,
     Start,
     Step,
+    Unplug,
 )
 from sims.jobs.network.libraries import CHECKOUT, Library, previous_release
 from sims.jobs.network.links import Cuts, Links
-from sims.jobs.network.middleboxes import FirewalledNetwork
+from sims.jobs.network.orders import Order, simulated_commands
+from sims.jobs.network.resolvers import Resolvers
 from sims.jobs.plain.bounds import formation, handover
 from sims.jobs.plain.cases import GROUP, Case, Work
 from sims.jobs.plain.cluster import Cluster, Episode, JobRun, Member
 
 SEED_PORT = 7946
+SERVICE = "service"
 FORWARDED_PORTS = 7000
 """The first of the ports that NAT gateways forward. Each slot has its own."""
 JOIN_TIMEOUT = 86_400.0
@@ -51,6 +58,7 @@ START_TIME = 0.01
 class Peer(Member):
     """One process, which is a worker or a seed without jobs."""
 
+    member_id: str
     port: int
     """It is 0 until the process has bound an ephemeral one."""
     library: Library
@@ -58,6 +66,7 @@ class Peer(Member):
     """Whether it has a seed's port, or competes for the door of a listed host."""
     process: Process | None = None
     is_calling: bool
+    uncordons: bool
     calls: list[float] = field(default_factory=list)
     """When it began to call for the jobs, each time."""
     call_scope: trio.CancelScope = field(default_factory=trio.CancelScope)
@@ -88,7 +97,7 @@ class NetworkCluster(Cluster):
     """The processes of a case, and their history. Its episodes are the stalls."""
 
     case: NetworkCase
-    _network: FirewalledNetwork
+    _network: HostNetwork
 
     def __init__(self, case: NetworkCase) -> None:
         super().__init__(case)
@@ -96,6 +105,12 @@ class NetworkCluster(Cluster):
         self.links = Links(case.machines)
         self.rejections = Links(case.machines)
         """Those of the cuts that answer like closed ports."""
+        self.resolvers = Resolvers()
+        self.moves: list[tuple[float, str]] = []
+        """When each host got a new address."""
+        self.orders: list[Order] = []
+        self.seen_cordoned: list[tuple[float, str]] = []
+        """The hosts that had a cordoned process at the end of each wait."""
         self.taken_over: dict[Work, float] = {}
         """For each job, the seconds until a majority among `last_sides` ran it. Empty without a majority."""
         self.recovered: dict[Work, float] = {}
@@ -106,11 +121,15 @@ class NetworkCluster(Cluster):
         self._lists: list[tuple[float, frozenset[str]]] = []
         """The addresses of the listed hosts, each time that a process starts."""
         self._stalls: dict[str, trio.CancelScope] = {}
+        self._cuts: Cuts = frozenset()
+        """Those of the steps. `links` also has those of the hosts without an address."""
 
     async def _play(self) -> None:
         case = self.case
         error_hook.set(self.errors.append)
-        with FirewalledNetwork(case.seed, list(case.machines), case.line, case.idle_timeout) as self._network:
+        self._network = HostNetwork(case.seed, case.machines, case.line, case.idle_timeout, self.resolvers)
+        self._first_addresses = dict(self._network.leases)
+        with self._network, simulated_commands(self._network):
             async with trio.open_nursery() as self._nursery:
                 await self._form()
                 self.began = now()
@@ -124,9 +143,10 @@ class NetworkCluster(Cluster):
 
     async def _form(self) -> None:
         case, network = self.case, self._network
-        network.closed_to_tcp = {network.address(one.host): one.tcp for one in case.special if one.tcp}
-        for slot in case.seeds:
-            network.name(f"seed-{slot}", self.public_host(slot))
+        network.close_to_tcp({one.host: one.tcp for one in case.special if one.tcp})
+        self._enlist(case.seeds)
+        for host in set(case.seeds) - set(case.hosts.lower()):
+            network.switch_off(host)
         for slot in case.hosts:
             await self._take(Start(slot, is_calling=slot not in case.not_calling))
         self.formed = await self._settle(lambda *both: formation(*both) + case.cleanup, watch=0)
@@ -135,7 +155,9 @@ class NetworkCluster(Cluster):
         case = self.case
         for scope in self._stalls.values():
             scope.cancel()
-        for step in Loss(0), Split(case.last_sides), Call(case.slots):
+        for host in sorted(self._network.unplugged):
+            await self._take(Plug(host))
+        for step in Resolve(case.machines), Loss(0), Split(case.last_sides), Call(case.slots):
             await self._take(step)
         if side := self._majority():
             self.taken_over = await self._await_runs(side)
@@ -158,6 +180,7 @@ class NetworkCluster(Cluster):
     def changes(self, began: float, ended: float) -> list[float]:
         """Return the start of an interval, and the times in it at which a process or a link changed."""
         times = {time for peer in self.peers for time in (peer.born, peer.stopping)}
+        times |= set(self.resolvers.times)
         times |= {start for links in (self.links, self.rejections) for (start, _), _ in links.phases()}
         return [began, *sorted(time for time in times if began < time <= ended)]
 
@@ -169,6 +192,10 @@ class NetworkCluster(Cluster):
         }
         switched_on = {one for one, peer in latest.items() if peer.born >= vanished.get(one, -inf)}
         return switched_on & self.links.side_of(host, time, time)
+
+    def unresolved(self, asker: str, time: float) -> set[str]:
+        """Return the hosts whose names did not resolve on this one."""
+        return {host for host in self.case.machines if self.resolvers.has_failed(asker, host, time, time)}
 
     def rejecting(self, host: str, time: float) -> set[str]:
         """Return the hosts whose ports a firewall reported to this one as closed."""
@@ -254,8 +281,32 @@ class NetworkCluster(Cluster):
     # The application.
 
     def public_host(self, host: str) -> str:
+        """Return the address that a host advertises at first, which identifies its vote."""
         nat = self.case.machine(host).nat
-        return f"192.0.2.{nat}" if nat else self._network.address(host)
+        return f"192.0.2.{nat}" if nat else self._first_addresses[host]
+
+    def _enlist(self, hosts: str) -> None:
+        self._seeds |= {host: host for host in hosts}
+        if self.case.naming == "service":
+            self._network.records[SERVICE] = "".join(self._seeds)
+        elif self.case.naming == "aliases":
+            for host in hosts:
+                self._network.name(f"seed-{host}", self.public_host(host))
+
+    def _seed_list(self) -> list[str]:
+        case = self.case
+        seeds = sorted(self._seeds.values(), key=(case.seeds + case.slots).index)
+        names = {
+            "aliases": [f"seed-{seed}:{self._fixed_port(seed)}" for seed in seeds],
+            "hosts": seeds,
+            "service": [SERVICE],
+        }
+        return names[case.naming] + [f"stopped-{number}" for number in range(case.stopped_services)]
+
+    def _member_id(self, slot: str, number: int) -> str:
+        if self.case.naming == "aliases":
+            return f"{slot}{number}"
+        return slot if slot in SEEDS else f"{slot.lower()}-{number:08x}-{number}"
 
     def _fixed_port(self, slot: str) -> int:
         """Return a port that is unique among the slots if any could share an address. Doors need 7946."""
@@ -288,19 +339,26 @@ class NetworkCluster(Cluster):
             port = self._fixed_port(self._seeds[slot])
         elif machine.nat:
             port = self._forwarded_port(slot)
-        address = Address(network.address(host), port)
-        library = network.libraries[address] = previous_release() if machine.is_old else CHECKOUT
+        library = previous_release() if machine.is_old else CHECKOUT
         options: dict[str, Any] = {
             "bind": f"0.0.0.0:{port}",
-            "seeds": [f"seed-{seed}:{self._fixed_port(seed)}" for seed in case.seeds],
+            "seeds": self._seed_list(),
             "config": _config_in(library, case.config_of(host)),
             "join_timeout": JOIN_TIMEOUT,
         }
         if machine.nat:
-            network.forward(self.public_host(host), address)
+            network.forward(self.public_host(host), Address(network.address(host), port))
             options["advertise"] = f"{self.public_host(host)}:{port}"
-        name = f"{slot}{number}"
-        peer = Peer(host, name, port=port, library=library, is_seed=is_seed, is_calling=step.is_calling)
+        peer = Peer(
+            host,
+            f"{slot}{number}",
+            member_id=self._member_id(slot, number),
+            port=port,
+            library=library,
+            is_seed=is_seed,
+            is_calling=step.is_calling,
+            uncordons=step.uncordons,
+        )
         self._slots[slot] = peer
         self.peers.append(peer)
         self._nursery.start_soon(self._run_process, peer, options)
@@ -313,10 +371,13 @@ class NetworkCluster(Cluster):
 
     async def _serve(self, peer: Peer, options: dict[str, Any]) -> None:
         peer.process = current_process.get()
+        self._network.libraries[peer.process] = peer.library
         peer.library.enter_simulation()
-        async with peer.library.api.open_coordinator(peer.name, **options) as peer.coordinator:
+        async with peer.library.api.open_coordinator(peer.member_id, **options) as peer.coordinator:
             peer.joined = now()
             async with peer.coordinator.events() as events, trio.open_nursery() as nursery:
+                if peer.uncordons:
+                    nursery.start_soon(self._cordon, Cordon(peer.host, peer.name[0], is_set=False))
                 if peer.is_worker:
                     nursery.start_soon(self._work, peer)
                 async for _ in events:
@@ -366,17 +427,8 @@ class NetworkCluster(Cluster):
         match step:
             case Wait(seconds):
                 await trio.sleep(seconds)
-            case Split(sides, firewall):
-                self._add_cuts(self._links_between(sides), firewall, frozenset(), frozenset())
-            case Cut(cuts, firewall):
-                self._add_cuts(cuts, firewall, self.links.cuts, self.rejections.cuts)
-            case Reload(host, seconds, firewall):
-                before = self.links.cuts, self.rejections.cuts
-                self._add_cuts(self._links_between([host]), firewall, *before)
-                await trio.sleep(seconds)
-                self._set_cuts(*before)
-            case Loss(share):
-                self._network.line = replace(self.case.line, loss=share)
+                joined = (peer for peer in self._slots.values() if peer.joined < inf)
+                self.seen_cordoned += [(now(), peer.host) for peer in joined if peer.is_cordoned]
             case Stall(host):
                 if host in self._stalls:
                     self._stalls[host].cancel()
@@ -384,11 +436,9 @@ class NetworkCluster(Cluster):
                 self._stalls[host] = trio.CancelScope()
                 self._nursery.start_soon(self._stall, step, self._stalls[host])
             case Start():
-                peer = self._launch(step)
-                await trio.sleep(START_TIME)
-                while not (port := self._network.port_of(peer.process)):  # its host is in a stall
-                    await trio.sleep(START_TIME)
-                peer.port = port
+                await self._start_process(step)
+            case Enlist(hosts):
+                self._enlist(hosts)
             case End(slots, how):
                 if how == "vanish":
                     slots = "".join(slot for slot in self._slots if slot.lower() in slots.lower())
@@ -397,13 +447,53 @@ class NetworkCluster(Cluster):
                 self._set_calling(slots, is_calling=isinstance(step, Call))
             case Cordon():
                 self._nursery.start_soon(self._cordon, step)
+            case _:
+                await self._change_network(step)
+
+    async def _change_network(self, step: NetworkStep) -> None:
+        match step:
+            case Split(sides, firewall):
+                self._add_cuts(self._links_between(sides), firewall, frozenset(), frozenset())
+            case Cut(cuts, firewall):
+                self._add_cuts(cuts, firewall, self._cuts, self.rejections.cuts)
+            case Reload(host, seconds, firewall):
+                before = self._cuts, self.rejections.cuts
+                self._add_cuts(self._links_between([host]), firewall, *before)
+                await trio.sleep(seconds)
+                self._set_cuts(*before)
+            case Loss(share):
+                self._network.line = replace(self.case.line, loss=share)
+            case Unplug(host):
+                self._network.unplug(host)
+                self._set_cuts(self._cuts, self.rejections.cuts)
+            case Plug(host, is_new_address):
+                self._network.plug(host, is_new_address=is_new_address)
+                self._set_cuts(self._cuts, self.rejections.cuts)
+                if is_new_address:
+                    self.moves.append((now(), host))
+            case Resolve(askers, error, hosts):
+                self.resolvers.change(askers, hosts or self.case.machines, error, now())
+
+    async def _start_process(self, step: Start) -> None:
+        """A process binds no port while its host is in a stall, or before any seed has resolved."""
+        peer = self._launch(step)
+        await trio.sleep(START_TIME)
+        while not (port := self._network.port_of(peer.process)) and not self.resolvers.is_faulty(peer.host):
+            await trio.sleep(START_TIME)
+        peer.port = port
 
     async def _cordon(self, step: Cordon) -> None:
         peer = self._slots.get(step.by)
-        if peer is not None and peer.joined < inf:
-            with suppress(CoordinatorClosed):
-                change = peer.coordinator.cordon if step.is_set else peer.coordinator.uncordon
-                await change(host=self.public_host(step.host))
+        if peer is None or peer.joined == inf:
+            return
+        self.orders.append(order := Order(step))
+        if step.is_command:
+            config = self.case.config_of(peer.host)
+            await self._network.run(peer.host, order.run_command, self._seed_list(), config)
+        else:
+            is_translated = self.case.machine(step.host).nat
+            address = self.public_host(step.host) if is_translated else self._network.leases[step.host]
+            await order.call(peer.coordinator, address, peer.library.api.CoordinatorClosed)
 
     def _set_calling(self, slots: str, *, is_calling: bool) -> None:
         for slot, peer in self._slots.items():
@@ -435,15 +525,12 @@ class NetworkCluster(Cluster):
             self._network.reset_rejected()
 
     def _set_cuts(self, cuts: Cuts, rejecting: Cuts) -> None:
-        network = self._network
-        if cuts != self.links.cuts:
-            self.links.change(cuts, now())
-            network.heal()
-            for cut in sorted(cuts):
-                network.cut(cut[0], cut[1], both=False)
+        self._cuts = cuts
+        self._network.set_cuts(cuts, rejecting)
+        if (all_cuts := cuts.union(self._links_between(self._network.unplugged))) != self.links.cuts:
+            self.links.change(all_cuts, now())
         if rejecting != self.rejections.cuts:
             self.rejections.change(rejecting, now())
-            network.rejected = {(network.address(cut[0]), network.address(cut[1])) for cut in rejecting}
 
     async def _end_all(self, peers: list[Peer], how: str) -> None:
         for peer in peers:
@@ -451,7 +538,7 @@ class NetworkCluster(Cluster):
             if how == "stop":
                 peer.scope.cancel()
             elif how == "crash":
-                self._network.crash(f"{peer.host}:{peer.port}")
+                self._network.crash_process(peer.process)
         for host in sorted({peer.host for peer in peers if peer.has_vanished}):
             self._network.crash(host, silent=True)
         for peer in peers:

@@ -6,8 +6,9 @@ from random import Random
 
 from sims.jobs.fleet.cases import SEEDS, Wait
 from sims.jobs.network import bounds
-from sims.jobs.network.cases import Cordon, End, NetworkCase, Split, Start, Step
+from sims.jobs.network.cases import Cordon, End, Enlist, NetworkCase, Plug, Split, Start, Step, Unplug
 from sims.jobs.network.machines import draw_machines
+from sims.jobs.network.maintenance import Maintenance
 from sims.jobs.network.storms import NEW_HOSTS, Storm, draw_firewall, draw_sides, draw_stalls, workers_of
 from sims.jobs.plain import bounds as plain
 from sims.jobs.plain.cases import Work
@@ -16,8 +17,17 @@ SCENARIOS = (
     *("faults", "starts", "lost", "calls", "exits", "replacement", "faults"),
     *("starts", "regrouping", "calls", "tie", "lost", "stalls"),
     *("restarts", "restarts", "restarts"),
+    *("addresses", "names", "cordons", "boot", "growth", "cordons"),
+    *("addresses", "names", "cordons", "addresses", "names", "cordons"),
 )
 """Those of `storms.py`, and those that are a case's `promise`."""
+_LAYOUTS = {
+    "addresses": ["aA", "aA", "aA", "ab", "abA", "abc", "abcA", "abs", "abcd"],
+    "names": ["ab", "ab", "abc", "abc", "abc", "abs", "abcd", "abst"],
+    "cordons": ["abc", "abc", "abc", "abc", "abcA", "absS", "absS", "abcd"],
+    "boot": ["ab", "abA", "abc", "abc", "abcA", "abs", "abcd"],
+}
+"""The first processes of the scenarios in which hosts matter more than numbers."""
 IDLE_TIMEOUT = 240.0
 """That of Azure's load balancers and NAT gateways."""
 
@@ -34,6 +44,15 @@ def draw(seed: int, *, has_majority: bool = False) -> NetworkCase:
     case = _draw_cluster(rng, seed, scenario)
     if scenario == "replacement":
         return _draw_replacement(rng, case)
+    with_names = {
+        "addresses": _draw_host_faults,
+        "names": _draw_host_faults,
+        "cordons": _draw_maintenance,
+        "boot": _draw_boot,
+        "growth": _draw_growth,
+    }
+    if scenario in with_names:
+        return with_names[scenario](rng, replace(case, naming="hosts", idle_timeout=None))
     promised = {"exits": _draw_exits, "lost": _draw_loss, "tie": _draw_tie, "stalls": _draw_computation}
     if scenario in promised:
         steps = (_draw_quiet_time(rng, case), *promised[scenario](rng, case))
@@ -61,11 +80,12 @@ def _draw_cluster(rng: Random, seed: int, scenario: str) -> NetworkCase:
     layouts = ["ab", "abcd", "abst", "abcs"]
     if scenario != "tie":
         layouts += ["abc", "abc", "abs", "abcde", "abcde", "abcst"]
+    layouts = _LAYOUTS.get(scenario, layouts)
     hosts = rng.choice(layouts[1:] if scenario == "lost" else layouts)
-    seeds = "".join(host for host in hosts if host in SEEDS) or hosts[:3]
-    if scenario != "tie" and rng.random() < 0.3:
+    seeds = "".join(host for host in hosts if host in SEEDS) or "".join(filter(str.islower, hosts))[:3]
+    if scenario != "tie" and scenario not in _LAYOUTS and rng.random() < 0.3:
         hosts += "".join(rng.sample(workers_of(hosts), rng.choice([1, 2]))).upper()
-    if scenario != "tie" and "s" in hosts and rng.random() < 0.4:
+    if scenario != "tie" and "s" in hosts and "S" not in hosts and rng.random() < 0.4:
         hosts += "S"  # a worker beside a daemon
     jobs = rng.choice([(Work("0", 7),), (Work("0", 7),), (Work("0"),), (Work("0", 3), Work("1"))])
     # The wait for a firewall to forget is costly, and matters most to exits.
@@ -141,3 +161,61 @@ def _draw_replacement(rng: Random, case: NetworkCase) -> NetworkCase:
         oldest, *workers = *workers, host
         steps += [End(oldest, "vanish"), Wait(boot), Start(host, replaces=oldest), Wait(round(uptime, 2))]
     return replace(case, steps=tuple(steps))
+
+
+def _draw_host_faults(rng: Random, case: NetworkCase) -> NetworkCase:
+    """Addresses or names fail among the other faults, in a running cluster or from its cold start."""
+    scenario = scenario_of(case.seed)
+    if scenario == "names" and rng.random() < 0.25:
+        case = replace(case, naming="service")
+    storm = Storm(rng, case, scenario)
+    if rng.random() < (0.6 if scenario == "names" else 0.3):
+        steps = (*storm.draw_cold_start(), *storm.draw())
+        started = {step.slot for step in steps if isinstance(step, Start)}
+        last = (Start(slot) for slot in case.hosts if slot not in started)
+        return draw_machines(rng, replace(case, hosts="", steps=(*steps, *last)))
+    return draw_machines(rng, replace(case, steps=(_draw_quiet_time(rng, case), *storm.draw())))
+
+
+def _draw_maintenance(rng: Random, case: NetworkCase) -> NetworkCase:
+    seeds = case.seeds[0] if rng.random() < 0.4 else case.seeds
+    case = replace(case, seeds=seeds, jobs=(Work("0", 7),), promise="cordons")  # so that every host has work
+    case = draw_machines(rng, case)  # before the steps, whose waits depend on the settings
+    return replace(case, steps=tuple(Maintenance(rng, case).draw()))
+
+
+def _draw_boot(rng: Random, case: NetworkCase) -> NetworkCase:
+    """After a power cut, fewer than half of the listed hosts stay off, and others get their address late."""
+    survivor = rng.choice(workers_of(case.hosts)).lower()
+    spare = [host for host in case.seeds if host != survivor]
+    off = rng.sample(spare, rng.randint(0, (len(case.seeds) - 1) // 2))
+    hosts = [host for host in case.machines if host not in off]
+    late = rng.sample(hosts, rng.choice([0, rng.randint(1, len(hosts)), len(hosts)]))
+    if not late and rng.random() < 0.5:
+        case = replace(case, naming="service", stopped_services=rng.choice([0, 4]))
+    slots = [slot for slot in case.hosts if slot.lower() in hosts]
+    steps: list[Step] = [*map(Unplug, late), *map(Start, rng.sample(slots, len(slots)))]
+    for host in late:
+        steps += [Wait(rng.choice([0.1, 1, 6])), Plug(host)]
+    case = draw_machines(rng, replace(case, hosts="", steps=tuple(steps), promise="boot"))
+    return replace(case, steps=(*steps, Wait(round(bounds.first_run(case) + 1, 2))))
+
+
+def _draw_growth(rng: Random, case: NetworkCase) -> NetworkCase:
+    """Up to three hosts become up to four times as many, of which some may have no route to the others.
+
+    If those are most of all hosts, they see a cold start, and so nothing is promised until they have a route.
+    """
+    hosts = rng.choice(["a", "a", "aA", "ab", "ab", "abc"])
+    old = "".join(filter(str.islower, hosts))
+    new = NEW_HOSTS[: rng.randint(1, min(3 * len(old), 5))]
+    unrouted = rng.choice(["", new, new, new[: rng.randint(1, len(new))]])
+    steps: list[Step] = [_draw_quiet_time(rng, case), Split((unrouted,) if unrouted else ()), Enlist(new)]
+    for host in rng.sample(new, len(new)):
+        steps += [Start(host), Wait(rng.choice([0, 0, 0.5, 3]))]
+    steps += [Wait(round(rng.choice([10, 40, 40, 90]) * case.config.probe_period, 2)), Split(), Wait(30)]
+    promise = "growth" if 2 * len(unrouted) <= len(old + new) else ""
+    naming = rng.choice(["service", "hosts"])
+    return draw_machines(
+        rng, replace(case, hosts=hosts, seeds=old, steps=tuple(steps), promise=promise, naming=naming)
+    )

@@ -7,7 +7,7 @@ from dataclasses import replace
 from random import Random
 from typing import Any
 
-from sims.jobs.network.cases import Machine, NetworkCase, Stall, Start
+from sims.jobs.network.cases import Machine, NetworkCase, Resolve, Stall, Start, Unplug
 
 CLEANUP_MARGIN = 0.05
 """Seconds by which the slowest cleanup is shorter than the guarantee allows."""
@@ -22,11 +22,12 @@ def draw_machines(rng: Random, case: NetworkCase) -> NetworkCase:
             return []
         return rng.sample(case.machines, rng.randint(at_least, len(case.machines)))
 
-    for number, host in enumerate(some_hosts(0.15), 2):
-        traits[host]["nat"] = number
-    if case.promise in ("", "exits", "stalls"):  # the other promises count one vote for each machine
-        for host in some_hosts(0.2, at_least=2)[:3]:
-            traits[host]["nat"] = 1
+    if case.naming == "aliases":
+        for number, host in enumerate(some_hosts(0.15), 2):
+            traits[host]["nat"] = number
+        if case.promise in ("", "exits", "stalls"):  # the other promises count one vote for each machine
+            for host in some_hosts(0.2, at_least=2)[:3]:
+                traits[host]["nat"] = 1
     if case.promise not in ("exits", "stalls"):  # only TCP shows an exit, or that a process is busy
         policy = rng.choice(["dropped", "refused"])
         for host in some_hosts(0.25):
@@ -37,9 +38,16 @@ def draw_machines(rng: Random, case: NetworkCase) -> NetworkCase:
         for host in some_hosts(0.12):
             traits[host]["preset"] = "wan"
     for host in some_hosts(0.2)[: len(case.machines) - 1]:
-        traits[host]["is_old"] = True
+        traits[host]["is_old"] = host not in _hosts_with_new_faults(case)
     special = tuple(Machine(host, **traits[host]) for host in case.machines)
     return _draw_cleanups(rng, _draw_ports(rng, replace(case, special=special)))
+
+
+def _hosts_with_new_faults(case: NetworkCase) -> set[str]:
+    """Return the hosts whose faults the previous release is known to mishandle."""
+    # until 0.13.0
+    askers = (step.askers for step in case.steps if isinstance(step, Resolve) and step.error)
+    return set("".join(askers)) | {step.host for step in case.steps if isinstance(step, Unplug)}
 
 
 def _draw_ports(rng: Random, case: NetworkCase) -> NetworkCase:

@@ -4,8 +4,10 @@ from collections import Counter
 from collections.abc import Iterator
 from math import inf
 
+from sims.jobs.fleet.cases import Wait
 from sims.jobs.network import bounds
 from sims.jobs.network.cluster import NetworkCluster
+from sims.jobs.network.cordons import measure_cordons
 from sims.jobs.network.guarantee import broken_assumptions, overlaps, violations
 from sims.jobs.plain.bounds import formation
 from sims.jobs.plain.cases import Work
@@ -16,8 +18,11 @@ def measure(cluster: NetworkCluster) -> Iterator[Reading]:
     """Yield the readings of every measure."""
     case = cluster.case
     # A cleanup can take all of `drain_timeout`, so a successor that starts any earlier causes an overlap.
-    unexcused = violations(cluster)
+    # A host that one side cannot count is no excuse if the new hosts are at most half of all.
+    unexcused = list(overlaps(cluster)) if case.promise == "growth" else violations(cluster)
     yield Reading("overlap", len(unexcused), 0, unexcused[:1])
+    if case.promise == "cordons":
+        yield from measure_cordons(cluster)
     for work in case.jobs:
         yield Reading("formation", cluster.formed.get(work, inf), formation(case, work) + case.cleanup, work)
         if cluster.taken_over:
@@ -25,8 +30,10 @@ def measure(cluster: NetworkCluster) -> Iterator[Reading]:
         yield Reading("recovery", cluster.recovered[work], bounds.recovery(case, work), work)
         if case.promise == "stalls":
             yield _moves(cluster, work)
-        elif case.promise in ("exits", "lost", "tie"):
+        elif case.promise in ("exits", "lost", "tie", "growth"):
             yield from _idle(cluster, work)
+        elif case.promise == "boot":
+            yield _first_run(cluster, work)
 
 
 def count_excuses(cluster: NetworkCluster) -> Counter[str]:
@@ -39,6 +46,15 @@ def _moves(cluster: NetworkCluster, work: Work) -> Reading:
     began = min(episode.began for episode in cluster.episodes)
     cancelled = [run for run in cluster.runs if run.work == work and began <= run.cancelled < cluster.ended]
     return Reading("moves (stalls)", len(cancelled), 0, cancelled[:1])
+
+
+def _first_run(cluster: NetworkCluster, work: Work) -> Reading:
+    """The last step is a wait, which begins when the last host has started and has its address."""
+    *_, wait = (step for step in cluster.case.steps if isinstance(step, Wait))
+    starts = ([run.started for run in cluster.runs_of(work, shard)] for shard in range(work.count))
+    last_start = max(min(times, default=inf) for times in starts)
+    seconds = max(0.0, last_start - (cluster.calm - wait.seconds))
+    return Reading("first run", seconds, bounds.first_run(cluster.case), work)
 
 
 def _idle(cluster: NetworkCluster, work: Work) -> Iterator[Reading]:

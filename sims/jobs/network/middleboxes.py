@@ -10,8 +10,9 @@ from gossipgroups import Address, Config
 from gossipgroups.protocol.swim.connections import Attempt, TcpEvent
 from gossipgroups.testing import Line, SimulatedNetwork
 from gossipgroups.testing.connections import SimulatedConnections
-from gossipgroups.testing.process import Process
+from gossipgroups.testing.process import Process, current_process
 from gossipgroups.testing.sockets import Packet
+from gossipgroups.transport.udp.advertise import is_loopback
 from gossipgroups.transport.udp.interface import Datagrams
 from sims.jobs.network.libraries import CHECKOUT, Library
 
@@ -34,8 +35,8 @@ class FirewalledNetwork(SimulatedNetwork):
         """The hosts at which the connections of other hosts are "dropped" or "refused"."""
         self.rejected: set[tuple[str, str]] = set()
         """The cuts, as (source, target), at which a firewall answers as a closed port would."""
-        self.libraries: dict[Address, Library] = {}
-        """The code of the latest process at each fixed address. The others run the checkout."""
+        self.libraries: dict[object, Library] = {}
+        """The code of each process. The others run the checkout."""
         self._forwarded: dict[Address, Address] = {}
         self._udp.on_send = self._reject_datagram
 
@@ -47,13 +48,20 @@ class FirewalledNetwork(SimulatedNetwork):
         self.translate(private.host, public_host, {private.port: private.port})
         self._forwarded[public] = private
 
-    def destination_of(self, address: Address) -> Address:
+    def destination_of(self, address: Address, source: str) -> Address:
+        """Return where the traffic from a host to an address arrives."""
+        if is_loopback(address.host):
+            return address._replace(host=source)
         return self._forwarded.get(address, address)
 
     def port_of(self, process: Process | None) -> int:
         """Return the port of a process, or 0 before it has one. It binds a door only after that."""
         sockets = self._udp.sockets.values()
         return next((socket.address.port for socket in sockets if socket.owner is process), 0)
+
+    def crash_process(self, process: Process | None) -> None:
+        """Crash a process, which need not have a port yet."""
+        self._kill([one for one in self._processes if one is process], silent=False)
 
     def reset_rejected(self) -> None:
         """Reset the open connections that cross a rejecting firewall."""
@@ -70,7 +78,8 @@ class FirewalledNetwork(SimulatedNetwork):
         return connections
 
     def _reject_datagram(self, packet: Packet) -> None:
-        source, target = packet.source.host, self.destination_of(packet.target).host
+        source = packet.source.host
+        target = self.destination_of(packet.target, source).host
         if (source, target) in self.rejected and self._udp.medium.may_refuse(target, source, now()):
             socket = self._udp.sockets[packet.source]
             refusal = Packet(packet.target, packet.source, packet.datagram, refused=True)
@@ -86,7 +95,7 @@ class _Connections(SimulatedConnections):
 
     def __init__(self, network: FirewalledNetwork, address: Address) -> None:
         super().__init__(network._udp.tcp, address, network._udp.random_numbers("tcp", address))
-        library = network.libraries.get(address, CHECKOUT)
+        library = network.libraries.get(current_process.get(), CHECKOUT)
         self._network = network
         self._events = library.module("protocol.swim.connections").TcpEvent
         binding = library.module("transport.tcp.binding")
@@ -101,7 +110,8 @@ class _Connections(SimulatedConnections):
     def maintain(self, wanted: Sequence[Attempt]) -> None:
         if wanted is not self._requested:
             self._requested = wanted
-            translated = [one._replace(listener=self._network.destination_of(one.listener)) for one in wanted]
+            destination_of = partial(self._network.destination_of, source=self.address.host)
+            translated = [one._replace(listener=destination_of(one.listener)) for one in wanted]
             self._originals.update(zip(translated, wanted, strict=True))
             super().maintain(translated)
 

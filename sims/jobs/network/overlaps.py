@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 from functools import cached_property
 
+from sims.jobs.network.cases import Unplug
 from sims.jobs.network.cluster import NetworkCluster, Peer
 from sims.jobs.plain.bounds import LEASE_PERIODS, reunion
 from sims.jobs.plain.cluster import JobRun
@@ -45,6 +46,8 @@ class Overlap:
             "closed port": self._may_fake_exit(),
             "mixed settings": case.config_of(old.host) != case.config_of(new.host),
             "late call": any(self.since <= began <= new.started for began in later_calls),
+            "resolver errors": any(self.cluster.unresolved(peer.host, new.started) for peer in owners),
+            "lost address": any(Unplug(peer.host) in case.steps for peer in owners),
         }
         return [hazard for hazard in is_present if is_present[hazard]]
 

@@ -1,8 +1,9 @@
 """Judges from the true history what a new caller could know, and whether the listed hosts misled it."""
 
 from collections.abc import Collection
+from math import inf
 
-from sims.jobs.network.bounds import hold_time, time_to_be_found
+from sims.jobs.network.bounds import LOOKUP_INTERVAL, hold_time, time_to_be_found
 from sims.jobs.network.cluster import NetworkCluster, Peer
 from sims.jobs.network.overlaps import Overlap
 from sims.jobs.plain.bounds import reunion
@@ -71,7 +72,9 @@ def is_misled(overlap: Overlap, founder: Peer, caller: Peer) -> bool:
         keepers = []  # without a job, no process has watched another
     responsive, blank = set[str](), set[str]()
     for time in cluster.changes(founder.born, until):
-        rejecting, reached = cluster.rejecting(founder.host, time), cluster.reached(founder.host, time)
+        unresolved = cluster.unresolved(founder.host, time) - {founder.host}
+        rejecting = cluster.rejecting(founder.host, time) - unresolved
+        reached = cluster.reached(founder.host, time) - unresolved
         remembering = {peer.host for peer in keepers if peer.born <= time < peer.stopping}
         responsive |= set(map(cluster.public_host, rejecting | reached))
         if time >= began:
@@ -103,7 +106,19 @@ def _was_in_reach(cluster: NetworkCluster, host: str, founder_host: str, since: 
     long_stalls = (one for one in stalls if one.ended - one.began > LONG_STALL)
     stalled = sum(max(0.0, min(one.ended, until) - max(one.began, since)) for one in long_stalls)
     is_awake = stalled <= time_to_be_found(cluster.case) / 2
-    return is_awake and cluster.links.were_linked(founder_host, host, since, until)
+    are_strangers = _are_strangers(cluster, host, founder_host, since, until)
+    return is_awake and not are_strangers and cluster.links.were_linked(founder_host, host, since, until)
+
+
+def _are_strangers(cluster: NetworkCluster, host: str, founder_host: str, since: float, until: float) -> bool:
+    """Return whether neither host may have known the address of the other, which is as good as a cut."""
+    has_failed = cluster.resolvers.has_failed
+    moves = (time for time, one in cluster.moves if one == founder_host and time <= until)
+    has_just_moved = any(time > since - LOOKUP_INTERVAL for time in moves)
+    misses_founder = has_just_moved or has_failed(host, founder_host, -inf, until)
+    is_listed = cluster.public_host(host) in cluster.listed_at(until)
+    misses_host = not is_listed or has_failed(founder_host, host, since, until)
+    return host != founder_host and misses_founder and misses_host
 
 
 def _knows_workers(cluster: NetworkCluster, peer: Peer, time: float) -> bool:

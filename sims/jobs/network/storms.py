@@ -12,12 +12,16 @@ from sims.jobs.network.cases import (
     End,
     Loss,
     NetworkCase,
+    Plug,
     Reload,
+    Resolve,
     Split,
     Stall,
     Start,
     Step,
+    Unplug,
 )
+from sims.jobs.network.resolvers import ERRORS, MULTICAST
 
 NEW_HOSTS = "xyzuvwfghijk"
 SHORTEST_HOLD, LONGEST_HOLD = 0.06, 4.95
@@ -30,7 +34,10 @@ _WEIGHTS = {
     | {"stall": 1, "call": 1, "cancel": 1, "restart": 4, "start": 3, "replace": 2, "mass": 2},
     "restarts": _FAULTS | {"split": 3, "stall": 1, "call": 1, "restart": 2, "start": 1, "mass": 14},
     "calls": _FAULTS | {"split": 2, "stall": 1, "call": 14, "cancel": 3, "restart": 2, "start": 1},
+    "addresses": _FAULTS | {"split": 2, "restart": 2, "unplug": 6, "plug": 3, "move": 2, "reboot": 4},
+    "names": _FAULTS | {"split": 2, "restart": 4, "start": 1, "mass": 4, "resolver": 4, "reboot": 1},
 }
+_FAULTS_BETWEEN_HOSTS = ("split", "cut", "reload")
 """How often each scenario draws each kind of step."""
 
 
@@ -64,16 +71,36 @@ class Storm:
         self._replaced = ""
         self._listed = case.seeds
         self._sides: tuple[str, ...] = ()
+        self._unplugged: list[str] = []
+        self._moves_left = max(1, len(self._hosts) - 1)
+        """Each old address may keep a vote, and the hosts must still outvote them."""
+
+    def draw_cold_start(self) -> Iterator[Step]:
+        """Start the first processes in any order, although hosts are off or lack an address or names."""
+        rng = self._rng
+        if self._scenario == "names":
+            yield self._draw_resolver()
+        else:
+            self._unplugged = rng.sample(self._hosts, rng.randint(1, len(self._hosts)))
+            yield from map(Unplug, self._unplugged)
+        off = rng.sample(self._hosts, rng.randrange(len(self._hosts))) if rng.random() < 0.3 else []
+        self._up = [slot for slot in self._up if slot.lower() not in off]
+        yield from map(Start, rng.sample(self._up, len(self._up)))
+        yield Wait(round(rng.choice([2, 10, 30]) * self._case.config.probe_period, 2))
 
     def draw(self) -> Iterator[Step]:
         rng, weights = self._rng, _WEIGHTS[self._scenario]
+        begins_with_split = self._scenario not in ("addresses", "names")
         if rng.random() < 0.25:
             yield from draw_stalls(rng, self._hosts)
         if self._scenario == "calls" and rng.random() < 0.8:
             yield from (Cancel(self._case.hosts if rng.random() < 0.7 else self._draw_slots()), Wait(15))
         for number in range(rng.randint(3, 6)):
             [kind] = rng.choices(list(weights), list(weights.values()))
-            yield from self._draw_step("split" if number == 0 and rng.random() < 0.7 else kind)
+            if number == 0 and begins_with_split and rng.random() < 0.7:
+                kind = "split"
+            if len(self._hosts) > 1 or kind not in _FAULTS_BETWEEN_HOSTS:
+                yield from self._draw_step(kind)
             long_waits = [80] * 3 if self._scenario == "calls" else [80] * (rng.random() < 0.3)
             periods = rng.choice([0.01, 0.3, 1, 2, 5, 10, 14, 17, 25, 30, 30, *long_waits])
             yield Wait(round(periods * rng.uniform(0.9, 1.1) * self._case.config.probe_period, 2))
@@ -110,11 +137,53 @@ class Storm:
                 yield self._start(rng.choice(usable or [self._new_host()]))
             case "replace":
                 yield from self._replace(slot.lower())
-            case _:
+            case "stop" | "crash" | "vanish":
                 yield from self._end(slot, kind)
+            case _:
+                yield from self._draw_host_step(kind, slot.lower())
+
+    def _draw_host_step(self, kind: str, host: str) -> Iterator[Step]:
+        rng = self._rng
+        match kind:
+            case "unplug":
+                yield self._unplug(host)
+                yield Wait(round(rng.choice([0, 10, 30]) * self._case.config.probe_period, 2))
+            case "plug":
+                unplugged, self._unplugged = self._unplugged, []
+                yield from (self._plug(one, 0.3) for one in unplugged)
+            case "move":
+                yield self._plug(host, 1)
+            case "reboot":
+                slots = "".join(slot for slot in self._up if slot.lower() == host)
+                yield from (End(slots, rng.choice(["stop", "crash", "vanish"])), Wait(rng.choice([0, 5, 35])))
+                yield self._unplug(host) if rng.random() < 0.4 else self._plug(host, 0.7)
+                yield from map(Start, slots)
+            case "resolver":
+                yield self._draw_resolver() if rng.random() < 0.7 else Resolve(self._hosts)
+
+    def _unplug(self, host: str) -> Unplug:
+        if host not in self._unplugged:
+            self._unplugged.append(host)
+        return Unplug(host)
+
+    def _plug(self, host: str, share_of_moves: float) -> Plug:
+        self._unplugged = [one for one in self._unplugged if one != host]
+        if self._moves_left and self._rng.random() < share_of_moves:
+            self._moves_left -= 1
+            return Plug(host, is_new_address=True)
+        return Plug(host)
+
+    def _draw_resolver(self) -> Resolve:
+        """Some or all hosts fail to resolve some or all names. A service has only one."""
+        rng, hosts = self._rng, self._hosts
+        askers = hosts if rng.random() < 0.5 else "".join(rng.sample(hosts, rng.randint(1, len(hosts))))
+        if self._case.naming == "service":
+            return Resolve(askers, rng.choice(ERRORS))
+        names = "" if rng.random() < 0.6 else "".join(rng.sample(hosts, rng.randint(1, len(hosts))))
+        return Resolve(askers, rng.choice([*ERRORS, "unknown", MULTICAST]), names)
 
     def _split(self) -> Split:
-        self._sides = draw_sides(self._rng, self._hosts)
+        self._sides = draw_sides(self._rng, self._hosts) if len(self._hosts) > 1 else ()
         return Split(self._sides, draw_firewall(self._rng))
 
     def _restart_hosts(self) -> Iterator[Step]:

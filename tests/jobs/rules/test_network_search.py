@@ -157,6 +157,11 @@ BUGS = {
         "pass",
     ),
 }
+DRAWN_FAULTS = {
+    24: "a cordon stays with the old address",
+    25: "the processes of a host without an address outvote each other",
+}
+"""The seeds that meet one of the faults in `test_host_search.py`."""
 
 
 @pytest.mark.parametrize("name", CASES)
@@ -174,5 +179,7 @@ def test_planted_bug_is_found(bug, monkeypatch):
 
 @pytest.mark.extended
 @pytest.mark.parametrize("seed", range(len(SCENARIOS)))
-def test_bounds_hold_in_a_drawn_case(seed):
+def test_bounds_hold_in_a_drawn_case(seed, request):
+    if seed in DRAWN_FAULTS:
+        request.applymarker(pytest.mark.xfail(strict=True, raises=AssertionError, reason=DRAWN_FAULTS[seed]))
     check(draw(seed))
