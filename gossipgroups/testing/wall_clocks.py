@@ -19,6 +19,7 @@ LEAD = 2.0
 """Seconds from a jump until the tick, in which its owner notices the jump and prepares the run."""
 MAX_WAIT = 30.0
 """Seconds for which a `Tick` waits rather than move the clocks."""
+ROUNDING = 0.01
 
 
 class PlannedTick(NamedTuple):
@@ -56,7 +57,10 @@ class WallClocks:
         waits = [self._seconds_until_tick(job, after=0) for job in jobs if job != chosen]
         longest = max((seconds for seconds in waits if seconds > max(within, LEAD)), default=0.0)
         if planned is not None and chosen is not None and self._period_of(chosen) > MAX_WAIT:
-            self._jump(self._seconds_until_tick(chosen, max(longest, planned.seconds)) - planned.seconds)
+            # After a restart of all callers, the clocks may be set already, apart from a rounding error.
+            seconds = self._seconds_until_tick(chosen, max(longest, planned.seconds - ROUNDING))
+            if seconds > planned.seconds + ROUNDING:
+                self._jump(seconds - planned.seconds)
         elif longest:
             self._jump(longest - LEAD)
 

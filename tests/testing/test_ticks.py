@@ -5,7 +5,7 @@ import time
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from functools import partial
-from itertools import pairwise
+from itertools import pairwise, product
 
 import pytest
 from hypothesis import Phase, given, settings
@@ -132,6 +132,15 @@ def test_job_ticks_although_its_planned_tick_passed_while_all_hosts_were_down():
     jobs = Jobs(report=NIGHTLY)
     steps = (*map(Crash, HOSTS), Tick(), Wait(1), *map(Start, HOSTS))
     jobs.play(*steps, within=10, after_calm=lambda up: len(jobs.ticks["report"]) == 1)
+
+
+def test_restart_of_the_only_host_before_the_planned_tick_moves_no_clock():
+    """The timetables count whole milliseconds, so the calls come at each fraction of one."""
+    for delay, down_time in product([0.0001, 0.0004, 0.0006, 0.0009], repeat=2):
+        jobs = Jobs(report=NIGHTLY, delay=delay)
+        steps = (Crash("alpha"), Wait(down_time), Start("alpha"), Wait(1), Tick())
+        Schedule(("alpha",), steps).play(jobs.program, backend="asyncio", within=0)
+        assert jobs.ticks["report"] == [FIRST_NIGHT]
 
 
 @pytest.mark.parametrize("schedule", ["3s", NIGHTLY])
