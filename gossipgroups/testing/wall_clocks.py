@@ -88,4 +88,6 @@ class WallClocks:
         return round(self._network._wall_time_on(self._network.address(callers[0])) * 1000)
 
     def _jump(self, seconds: float) -> None:
+        self._recorder.read_wall_clocks()  # so that it can tell the ticks that were due from those passed
         self._network._clock_advance += seconds
+        self._recorder.read_wall_clocks()
