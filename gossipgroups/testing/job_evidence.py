@@ -4,8 +4,9 @@ Most jobs run until they are cancelled, so a call that is cut short proves nothi
 been about to raise. It counts as work only if it has outlasted every call that raised.
 """
 
-from collections.abc import Hashable
 from math import inf
+
+from gossipgroups.jobs.runtime.calls import Grant
 
 MIN_FAILURES = 2
 """A single exception is what retries are for."""
@@ -14,7 +15,7 @@ ROUNDING = 0.01
 
 
 class JobEvidence:
-    """The calls of one job. A `run` identifies one shard in one process, and `key` a named key in it."""
+    """The calls of one job, in all processes and for all of its shards, keys or ticks."""
 
     def __init__(self) -> None:
         self.has_started = False
@@ -25,47 +26,35 @@ class JobEvidence:
         """The number of exceptions that a retry has hidden, except those that a fault may have caused."""
         self.first_error: BaseException | None = None
         self.first_failed_at = inf
-        self._longest_failure = self._longest_cut_short = 0.0
-        self._open_calls: dict[Hashable, dict[str | None, float]] = {}
+        self._longest_failure = self._longest_other = 0.0
+        self._open_calls: dict[Grant, float] = {}
         """When each call began that has not ended."""
 
     @property
     def is_running(self) -> bool:
         """Whether a call is under way."""
-        return any(self._open_calls.values())
+        return bool(self._open_calls)
 
-    def called(self, run: Hashable, key: str | None, now: float) -> None:
+    def called(self, grant: Grant, now: float) -> None:
         """Record a call of the function."""
-        calls = self._open_calls.setdefault(run, {})
-        if key in calls:  # the key was removed, and added again
-            self._cut_short(now - calls[key])
-        calls[key] = now
+        self._open_calls[grant] = now
 
-    def raised(
-        self, run: Hashable, key: str | None, error: BaseException, now: float, last_fault_at: float
-    ) -> None:
-        """Record an exception that a retry hides from the program."""
-        if (called_at := self._open_calls.get(run, {}).pop(key, None)) is None:
-            return
-        if called_at < last_fault_at:
-            self._cut_short(now - called_at)
+    def raised(self, grant: Grant, error: BaseException, now: float, last_fault_at: float) -> None:
+        """Record an exception that a retry hides from the program. Then call `ended`."""
+        if grant not in self._open_calls or self._open_calls[grant] < last_fault_at:
             return
         self.failures += 1
-        self._longest_failure = max(self._longest_failure, now - called_at)
+        self._longest_failure = max(self._longest_failure, now - self._open_calls.pop(grant))
         if self.first_error is None:
             self.first_error, self.first_failed_at = error, now
 
-    def interrupted(self, run: Hashable, now: float) -> None:
-        """Record that a run has ended, with all of its calls."""
-        for called_at in self._open_calls.pop(run, {}).values():
-            self._cut_short(now - called_at)
+    def ended(self, grant: Grant, now: float) -> None:
+        """Record the end of a call, for any reason."""
+        self._longest_other = max(self._longest_other, now - self._open_calls.pop(grant, now))
 
     def has_only_raised(self, now: float) -> bool:
         """Return whether some call has raised, and none has done better."""
         if self.has_completed or not self.failures:
             return False
-        running = (now - called_at for calls in self._open_calls.values() for called_at in calls.values())
-        return max([self._longest_cut_short, *running]) <= self._longest_failure + ROUNDING
-
-    def _cut_short(self, seconds: float) -> None:
-        self._longest_cut_short = max(self._longest_cut_short, seconds)
+        running = (now - called_at for called_at in self._open_calls.values())
+        return max([self._longest_other, *running]) <= self._longest_failure + ROUNDING

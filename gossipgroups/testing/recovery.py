@@ -16,7 +16,7 @@ FORGET_INTERVAL = 0.5
 
 def forget_exited_nodes(recorder: Recorder) -> None:
     """Tell the nodes whose jobs wait which nodes have exited, and which listed hosts are down."""
-    if not recorder.jobs:
+    if not recorder.vacuity.jobs:
         return
     exited, handles = frozenset(recorder.exited_nodes), recorder.running_handles()
     registers = (handle.snapshot.registers.get(handle.node_id) for _, handle in handles if handle.node_id)
