@@ -42,7 +42,7 @@ urlpatterns = [path("", wait_for_shutdown)]
 """
 CELERY_SETTINGS = f"""
 worker_proc_alive_timeout, worker_max_tasks_per_child = {LIMIT}, 1
-broker_transport_options = dict(data_folder_in="queue", data_folder_out="queue", control_folder="control")
+broker_transport_options = dict(data_folder_in="queue", data_folder_out="sent", control_folder="control")
 worker_enable_remote_control = False
 """
 
@@ -205,6 +205,7 @@ def test_uwsgi_setup_without_lazy_apps_runs_the_job(site, options, code):
 def celery(site):
     needs("celery")
     (site.directory / "queue").mkdir()
+    (site.directory / "sent").mkdir()
     site.write("celeryconfig.py", CELERY_SETTINGS)
     del site.env["DJANGO_SETTINGS_MODULE"]
     # In the environment, so that Celery cannot fall back to its default broker, a local AMQP server.
@@ -233,6 +234,9 @@ def test_celery_restart(site, celery):
     def run_task():  # after which Celery replaces the process
         command = [sys.executable, "-m", "celery", "--app", "tasks", "call", "celery.accumulate"]
         subprocess.run(command, cwd=site.directory, env=site.env, timeout=LIMIT, check=True)
+        # Celery crashes if it finds the file in its queue before the sender has filled it.
+        (message,) = (site.directory / "sent").iterdir()
+        message.move_into(site.directory / "queue")
 
     def serve():
         waiting = site.warned
