@@ -28,7 +28,7 @@ from gossipgroups.process.loop import (
 )
 from gossipgroups.protocol.node import Node
 from gossipgroups.transport import turns
-from gossipgroups.transport.turns import SharedTurns, turns_of
+from gossipgroups.transport.turns import SharedTurns
 from gossipgroups.transport.udp.kernel import KernelDatagrams
 
 SLACK = 0.0125
@@ -124,7 +124,7 @@ def test_due_node_reads_datagrams_received_during_long_round() -> None:
                 second.end()
             return inf
 
-        first, second = turns_of(one, first_turn, SLACK), turns_of(other, second_turn, SLACK)
+        first, second = one.schedule_turns(first_turn, SLACK), other.schedule_turns(second_turn, SLACK)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(first.run)
             nursery.start_soon(second.run)
@@ -158,7 +158,7 @@ def test_flooded_socket_does_not_starve_due_node() -> None:
             turns.append("other")
             return trio.current_time()
 
-        first, second = turns_of(flooded, flooded_turn, SLACK), turns_of(other, other_turn, SLACK)
+        first, second = flooded.schedule_turns(flooded_turn, SLACK), other.schedule_turns(other_turn, SLACK)
         assert isinstance(first, SharedTurns)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(first.run)
@@ -219,7 +219,7 @@ def test_readable_due_node_runs_once_after_timer_only_nodes() -> None:
                 nursery.cancel_scope.cancel()
             return trio.current_time() if sockets[name].receive() else inf
 
-        nodes = [turns_of(sock, partial(turn, name), SLACK) for name, sock in sockets.items()]
+        nodes = [sock.schedule_turns(partial(turn, name), SLACK) for name, sock in sockets.items()]
         async with trio.open_nursery() as nursery:
             for node in nodes:
                 nursery.start_soon(node.wait)
@@ -343,7 +343,7 @@ def test_failing_turn_stops_only_its_node() -> None:
             healthy.receive()
             return inf
 
-        first, second = turns_of(broken, fail, SLACK), turns_of(healthy, healthy_turn, SLACK)
+        first, second = broken.schedule_turns(fail, SLACK), healthy.schedule_turns(healthy_turn, SLACK)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(second.run)
             healthy.send(b"", broken.address)
