@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 
 import gossipgroups as gg
 from gossipgroups.process.logs import report_error
-from gossipgroups.testing import Crash, Schedule, Start, Stop, Wait
+from gossipgroups.testing import Crash, Off, Schedule, Start, Stop, Wait
 from gossipgroups.testing.strategies import ALL_FAULTS, PATIENT, schedules
 from tests.conformance.virtual import hosts
 
@@ -182,7 +182,7 @@ def faults_and_restarts(draw):
         restart = [draw(st.sampled_from([Crash(name), Crash(name, True), Stop(name)])) for name in names]
         for name in names:
             restart += [Wait(draw(pauses)), Start(name)]
-        position = draw(st.integers(0, len(steps)))
+        position = draw(st.integers(sum(isinstance(step, Off) for step in steps), len(steps)))
         steps[position:position] = restart
     return replace(schedule, steps=tuple(steps))
 
