@@ -6,7 +6,6 @@ so that other tasks get their share and `VirtualTime` notices polling, and it wa
 
 from collections.abc import Callable
 from math import inf
-from typing import TYPE_CHECKING
 
 import trio
 
@@ -14,45 +13,46 @@ from gossipgroups.testing.scheduler import is_suspended
 from gossipgroups.testing.threads.turns import here
 from gossipgroups.transport.turns import Turns
 
-if TYPE_CHECKING:
-    from gossipgroups.testing.sockets import SimulatedDatagrams, SimulatedUdp
-
 
 class SimulatedTurns(Turns):
-    """Schedules one node's turns on a simulated network."""
+    """Schedules one node's turns. Its task waits among the socket's `readers`, and `call_at` sets a timer."""
 
-    def __init__(self, udp: SimulatedUdp, socket: SimulatedDatagrams, turn: Callable[[], float]) -> None:
-        super().__init__(socket, turn)
-        self._udp, self._socket = udp, socket
+    def __init__(
+        self,
+        readers: trio.lowlevel.ParkingLot,
+        call_at: Callable[[float, Callable[[], None]], None],
+        turn: Callable[[], float],
+    ) -> None:
+        super().__init__(readers.park, turn)
+        self._readers, self._call_at = readers, call_at
         self._task: trio.lowlevel.Task
         self._queued = inf
         """The time of the earliest timer. Timers cannot be cancelled, so later ones are stale."""
 
     async def wait(self) -> None:  # noqa: D102
-        self._task, self._socket.on_readable = trio.lowlevel.current_task(), self.run_directly
+        self._task = trio.lowlevel.current_task()
         while not self.ended.is_set():
             if self.due <= trio.current_time():
                 await trio.lowlevel.checkpoint()
             else:
-                await self._socket.wait_until_woken()
+                await self._readable()
             self.run_guarded()
 
     def reschedule(self) -> None:  # noqa: D102
         if self.due <= trio.current_time():
-            self._socket.wake()
+            self._readers.unpark_all()
         elif self.due < self._queued:
             self._queued = self.due
-            self._udp.start()  # delivery ends with the last bound socket, but a crashed node must still stop
-            self._udp.call_at(self.due, self._socket.address, self._on_timer)
+            self._call_at(self.due, self._on_timer)
 
     def end(self, error: BaseException | None = None) -> None:  # noqa: D102
         super().end(error)
-        self._socket.wake()
+        self._readers.unpark_all()
 
     def run_directly(self) -> None:
         """Run a turn as if it were a step of the node's task, unless that task must run it."""
-        if not self._socket.has_reader or is_suspended(self._task):
-            self._socket.wake()
+        if not self._readers or is_suspended(self._task):
+            self._readers.unpark_all()
             return
         try:
             self._task.context.run(self.run_once)

@@ -28,8 +28,7 @@ from gossipgroups.process.loop import (
 )
 from gossipgroups.protocol.node import Node
 from gossipgroups.transport import turns
-from gossipgroups.transport.turns import SharedTurns
-from gossipgroups.transport.udp.kernel import KernelDatagrams
+from gossipgroups.transport.udp.kernel import KernelDatagrams, SharedTurns
 
 SLACK = 0.0125
 SOCKETS = 48

@@ -9,14 +9,15 @@ import socket
 import struct
 import sys
 from collections.abc import Callable
+from math import inf
 
 import trio
 
 from gossipgroups.process.clocks import monotonic
 from gossipgroups.process.inherited_sockets import close_in_child
-from gossipgroups.process.loop import current_loop
+from gossipgroups.process.loop import Loop, current_loop
 from gossipgroups.protocol.ids import Address
-from gossipgroups.transport.turns import SharedTurns, Turns
+from gossipgroups.transport.turns import Turns
 from gossipgroups.transport.udp.interface import MAX_BATCH, QUOTED, RECEIVE_BUFFER, numeric
 from gossipgroups.transport.udp.send_reserve import SendReserve
 
@@ -129,13 +130,55 @@ class KernelDatagrams:
 
     def schedule_turns(self, turn: Callable[[], float], slack: float) -> Turns:  # noqa: D102
         loop = current_loop.get()
-        return Turns(self, turn) if loop is None else SharedTurns(loop, self, turn, slack)
+        return Turns(self.readable, turn) if loop is None else SharedTurns(loop, self, turn, slack)
 
     def close(self) -> None:  # noqa: D102
         descriptor = self._socket.fileno()
         if descriptor >= 0:
             trio.lowlevel.notify_closing(descriptor)
             self._socket.close()
+
+
+class SharedTurns(Turns):
+    """Schedules one node's turns on the shared gossip loop."""
+
+    def __init__(
+        self, loop: Loop, datagrams: KernelDatagrams, turn: Callable[[], float], slack: float
+    ) -> None:
+        super().__init__(datagrams.readable, turn)
+        self._socket = datagrams
+        self.descriptor = datagrams.descriptor
+        self.queued = inf
+        self._loop = loop
+        self._slack = slack
+
+    @property
+    def slack(self) -> float:  # noqa: D102
+        return self._slack if self._loop.shared else 0.0
+
+    @property
+    def lag(self) -> float:  # noqa: D102
+        return self._loop.lag if self._loop.shared else 0.0
+
+    async def wait(self) -> None:  # noqa: D102
+        self._loop.add(self)
+        try:
+            await self.ended.wait()
+        finally:
+            self.ended.set()
+            self._loop.remove(self)
+
+    def read(self) -> None:  # noqa: D102
+        self._socket.woken = True
+        self.run_guarded()
+
+    def time_out(self, is_socket_empty: bool) -> None:  # noqa: D102
+        self._socket.is_empty = is_socket_empty
+        self.run_guarded()
+
+    def reschedule(self) -> None:  # noqa: D102
+        if not self.ended.is_set():  # a stopped node runs no turns, so it would stay due forever
+            self._loop.expect(self)
 
 
 def enable_error_queue(sock: socket.socket) -> bool:
