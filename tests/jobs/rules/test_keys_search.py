@@ -18,6 +18,12 @@ from tests.tiers import defer
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("untraced")]
 
 SMALL = KeysCase("ab", changes=(Change("add", "x", 2), Change("restart", "a", 2), Change("busy", "b", 2)))
+GROWTH = tuple(Change("add", host, 1.5) for host in "vwxy")
+ROLLOUT = tuple(Change("restart", host, 2.5) for host in "ab")
+SLOW_CLEANUPS = {
+    "growth": KeysCase("ab", keys=150, cleanup=6, changes=GROWTH),
+    "rollout": KeysCase("ab", workers=4, keys=150, cleanup=5, changes=ROLLOUT),
+}
 
 
 @pytest.mark.parametrize("backend", defer(BACKENDS, to="harness", keep=["asyncio"]))
@@ -51,3 +57,14 @@ def test_shards_that_are_dealt_at_random_exceed_the_bound_no_more_often_than_sta
         runs = [Run(owners[keys.shard_of(key)], key, 0) for key in keys]
         alarms += measures.unevenness("", keys, Outcome(0, processes, runs)).ratio > 1
     assert 20 < alarms < 85
+
+
+@pytest.mark.xfail(
+    strict=True,
+    raises=AssertionError,
+    reason="uneven keys: shards without keys end their cleanup first, and so fill a newcomer's share",
+)
+@pytest.mark.parametrize("name", defer(SLOW_CLEANUPS, to="extended", keep=["growth"]))
+def test_keys_stay_even_with_a_slow_cleanup(name):
+    for seed in range(3):  # chance can hide the fault in one case
+        check_keys(replace(SLOW_CLEANUPS[name], seed=seed))
