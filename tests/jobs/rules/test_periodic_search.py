@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from sims.jobs import PeriodicCase, Upset, check_ticks
+from sims.jobs.periodic.trial import Trial
 
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("untraced")]
 
@@ -76,4 +77,33 @@ def test_case_that_an_earlier_release_printed_replays():
     ],
 )
 def test_each_tick_completes_once(case):
+    check_ticks(case)
+
+
+@pytest.mark.xfail(
+    strict=True,
+    raises=AssertionError,
+    reason="errors: in trio, `run_every` raises the exception of a run that fails just after SIGTERM",
+)
+def test_run_that_fails_during_a_stop_lets_the_program_exit_cleanly():
+    case = PeriodicCase(period=10, run_time=4, upsets=(Upset("stop all", None, 0.01, 1),))
+    assert Trial(case).play().programs.errors == []
+
+
+@pytest.mark.stored_output
+@pytest.mark.xfail(
+    strict=True,
+    raises=AssertionError,
+    reason="lateness: a member that was busy while the owner's machine was lost takes over 22 s after it "
+    "has resumed, and the others leave the job to it",
+)
+def test_busy_member_does_not_delay_the_takeover_from_a_lost_machine():
+    upsets = (
+        Upset("cut", None, 1.995, 15),
+        Upset("busy", "b", -6.4149, 35),
+        Upset("busy", None, 8.3004, 6),
+        Upset("loss", None, 6.9963, 0.1),
+        Upset("lose", None, 4.4755, 6),
+    )
+    case = PeriodicCase(47, "abcd", 2, 7, upsets=upsets, in_asyncio=True, heeds_stop=False, round_trip=0.2)
     check_ticks(case)
