@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from gossipgroups.protocol.quorum.census import Census
 from sims import jobs
 from sims.jobs import (
     Cordon,
@@ -18,12 +19,14 @@ from sims.jobs import (
     Unplug,
     Wait,
     Work,
+    breaks,
     check,
     play,
 )
 from sims.jobs.network.draws import SCENARIOS, draw
 from sims.jobs.network.measures import count_excuses
 from sims.jobs.network.resolvers import ERRORS, MULTICAST
+from tests.jobs.rules.mutation import mutate
 
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("untraced")]
 
@@ -118,6 +121,11 @@ def test_control_holds_without_any_overlap(name):
     cluster = check(CONTROLS[name])
     assert not count_excuses(cluster)
     assert all(order.confirmed < cluster.ended for order in cluster.orders)
+
+
+def test_overlap_after_doubling_has_no_excuse(monkeypatch):
+    mutate(monkeypatch, Census.has_majority.fget, ">= self.hosts", "> self.hosts")
+    assert breaks(CONTROLS["doubling without a route"], "overlap")
 
 
 def test_tripling_without_a_route_breaks_an_assumption():
