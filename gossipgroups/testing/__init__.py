@@ -6,11 +6,10 @@ Import these names from `gossipgroups.testing`, except `schedules` and `PATIENT`
 The guide is docs/testing.md, and docs/simulated-network.md says how the simulation differs from real hosts.
 """
 
-from gossipgroups.testing.cluster import Cluster
+from gossipgroups.testing.cluster import Cluster, RunningHosts
 from gossipgroups.testing.latency import Constant, Exponential, Latency, LogNormal, Recorded, Uniform
 from gossipgroups.testing.medium import Line
 from gossipgroups.testing.network import SimulatedNetwork
-from gossipgroups.testing.play import RunningHosts
 from gossipgroups.testing.schedule import Schedule, history_of
 from gossipgroups.testing.steps import (
     BadLines,

@@ -5,7 +5,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import contextmanager
 from functools import partial
-from typing import Literal, Protocol
+from typing import Literal, Protocol, Self
 
 import trio
 
@@ -35,6 +35,26 @@ STOP_TIMEOUT = 600.0
 MAX_KEPT_ERRORS = 100
 
 
+class RunningHosts(frozenset[str]):
+    """What a check receives: a frozenset of the hosts on which the program runs.
+
+    It includes the hosts that are paused, and those whose program waits to restart.
+
+    Attributes:
+        paused: Those that are frozen by `Pause` or `Busy`, and so cannot react to anything.
+    """
+
+    paused: frozenset[str]
+
+    def __new__(cls, hosts: Iterable[str] = (), paused: Iterable[str] = ()) -> Self:  # noqa: D102
+        running = super().__new__(cls, hosts)
+        running.paused = frozenset(paused) & running
+        return running
+
+    def __repr__(self) -> str:
+        return repr(frozenset(self))
+
+
 class Action(Protocol):
     """An action that can be applied to a cluster."""
 
@@ -47,12 +67,12 @@ class Cluster:
 
     A custom step may use these members:
 
-    - `up` is the set of running hosts, as a check receives it, and `paused` the set of frozen ones.
+    - `up` has the `RunningHosts`, as a check receives them.
     - `network` is the `SimulatedNetwork`.
     - `crash(host, silent=False)`, `stop(host)`, `start(host)`, `pause(host, busy=False)`, `resume(host)`,
       `cordon(host)` and `uncordon(host)` apply that step, and return `False` if it is not applicable.
 
-    The sets have workers, such as "alpha/1", in place of their host. The methods accept both.
+    `up` has workers, such as "alpha/1", in place of their host. The methods accept both.
     """
 
     def __init__(
@@ -103,14 +123,9 @@ class Cluster:
         """The number of actions applied, by type."""
 
     @property
-    def up(self) -> frozenset[str]:
+    def up(self) -> RunningHosts:
         """The hosts on which the program is running, or will start once its predecessor has exited."""
-        return frozenset(self._scopes)
-
-    @property
-    def paused(self) -> frozenset[str]:
-        """The hosts that are frozen by `Pause` or `Busy`."""
-        return frozenset(self._paused)
+        return RunningHosts(self._scopes, self._paused)
 
     def note(self, what: object) -> None:
         """Append a line to the history that is printed on failure."""

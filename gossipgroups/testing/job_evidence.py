@@ -25,7 +25,7 @@ class JobEvidence:
         self.failures = 0
         """The number of exceptions that a retry has hidden, except those that a fault may have caused."""
         self.first_error: BaseException | None = None
-        self.first_failed_at = inf
+        self.first_called_at = self.first_failed_at = inf
         self._longest_failure = self._longest_other = 0.0
         self._open_calls: dict[Grant, float] = {}
         """When each call began that has not ended."""
@@ -38,6 +38,7 @@ class JobEvidence:
     def called(self, grant: Grant, now: float) -> None:
         """Record a call of the function."""
         self._open_calls[grant] = now
+        self.first_called_at = min(self.first_called_at, now)
 
     def raised(self, grant: Grant, error: BaseException, now: float, last_fault_at: float) -> None:
         """Record an exception that a retry hides from the program. Then call `ended`."""

@@ -1,11 +1,10 @@
 """The phases of one play: the start, the steps, the recovery and the stop, and the checks of each."""
 
 import inspect
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from math import inf
-from typing import Self
 
 import trio
 
@@ -14,7 +13,7 @@ from gossipgroups.introspection import name_of
 from gossipgroups.jobs.rules.job import Job
 from gossipgroups.process.loop import call_in
 from gossipgroups.testing.clocks import offset_of_checks
-from gossipgroups.testing.cluster import Cluster
+from gossipgroups.testing.cluster import Cluster, RunningHosts
 from gossipgroups.testing.history import JobName
 from gossipgroups.testing.recorder import job_name
 from gossipgroups.testing.recovery import FORGET_INTERVAL, forget_exited_nodes
@@ -37,27 +36,8 @@ START_TIME = 0.005
 """Seconds from a tick until a healthy owner has called the job."""
 EXTRA_TIME = 60.0
 """Seconds after the recovery in which a job may still show that it works."""
-
-
-class RunningHosts(frozenset[str]):
-    """What a check receives: a frozenset of the hosts on which the program runs.
-
-    It includes the hosts that are paused, and those whose program waits to restart.
-
-    Attributes:
-        paused: Those that are frozen by `Pause` or `Busy`, and so cannot react to anything.
-    """
-
-    paused: frozenset[str]
-
-    def __new__(cls, hosts: Iterable[str] = (), paused: Iterable[str] = ()) -> Self:  # noqa: D102
-        running = super().__new__(cls, hosts)
-        running.paused = frozenset(paused) & running
-        return running
-
-    def __repr__(self) -> str:
-        return repr(frozenset(self))
-
+LONGEST_RUN = 600.0
+"""The same for a tick that is under way in a play without faults. A search has few of those."""
 
 Check = Callable[[RunningHosts], object]
 """A property to check. It fails by raising `AssertionError`, or by returning a falsy value but `None`."""
@@ -92,6 +72,8 @@ class Play:
         self._survivors = RunningHosts()
         self.unchecked: tuple[str, ...] = ()
         """The hosts that the checks did not cover, because their programs exited too early."""
+        self.unfinished_job: JobName | None = None
+        """A periodic job whose first run has outlasted a play without faults."""
         self._starts_when_deserted: int | None = None
 
     @property
@@ -134,7 +116,7 @@ class Play:
             self.unchecked = cluster.hosts
         await self._give_jobs_time()
         cluster.note("end of the schedule")
-        self._survivors = self._running_hosts()
+        self._survivors = self._cluster.up
 
     async def _start(self) -> None:
         for step in self._steps:
@@ -202,7 +184,8 @@ class Play:
     async def _give_jobs_time(self) -> None:
         """Wait for the jobs that have yet to start, or to be retried, so that a short play condemns none."""
         recorder, vacuity = self._recorder, self._recorder.vacuity
-        jobs, deadline = list(recorder.callers()), trio.current_time() + EXTRA_TIME
+        jobs, began = list(recorder.callers()), trio.current_time()
+        deadline = began + EXTRA_TIME
         attempts: dict[JobName, int] = {}
         while True:
             # A job that is offered only now may be one of an endless series, and has had no time.
@@ -210,9 +193,15 @@ class Play:
             vacuity.schedule_ended(jobs, are_all_up=self._cluster.up.issuperset(self._cluster.hosts))
             now, periodic = trio.current_time(), recorder.timetables
             awaited = [job for job in jobs if vacuity.needs_more_time(job, now, is_periodic=job in periodic)]
+            ticking = [job for job in awaited if job in periodic and vacuity.jobs[job].is_running]
+            if ticking and not vacuity.has_faults:
+                if now >= began + LONGEST_RUN:
+                    self.unfinished_job = ticking[0]
+                    return
+                deadline = now + EXTRA_TIME  # for a second tick, should this one raise
             if not awaited or now >= deadline:
                 return
-            idle = [job for job in awaited if job in periodic and not vacuity.jobs[job].is_running]
+            idle = [job for job in awaited if job in periodic and job not in ticking]
             needing_tick = [job for job in idle if attempts.get(job) != vacuity.jobs[job].failures]
             attempts |= {job: vacuity.jobs[job].failures for job in needing_tick}
             self._clocks.make_due(needing_tick, within=(deadline - now) / 2)
@@ -258,12 +247,9 @@ class Play:
 
     # Checks.
 
-    def _running_hosts(self) -> RunningHosts:
-        return RunningHosts(self._cluster.up, self._cluster.paused)
-
     def _check(self, check: Check, up: RunningHosts | None = None) -> AssertionError | None:
         """Return the error of a false check. Callers raise it, because Hypothesis groups failures by line."""
-        up = self._running_hosts() if up is None else up
+        up = self._cluster.up if up is None else up
         result = check(up)
         if inspect.iscoroutine(result):
             result.close()

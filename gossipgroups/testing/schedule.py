@@ -12,7 +12,7 @@ import random
 import threading
 import warnings
 from collections import Counter
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from contextlib import ExitStack, nullcontext
 from contextvars import copy_context
 from dataclasses import dataclass, field
@@ -33,12 +33,13 @@ from gossipgroups.testing.history import History
 from gossipgroups.testing.leaks import ignoring_leaks
 from gossipgroups.testing.network import SimulatedNetwork
 from gossipgroups.testing.page.history import history_page
-from gossipgroups.testing.play import READY_TIMEOUT, Check, Checks, Play
+from gossipgroups.testing.play import LONGEST_RUN, READY_TIMEOUT, Check, Checks, Play
 from gossipgroups.testing.recorder import Recorder
 from gossipgroups.testing.scheduler import seeded_scheduler
 from gossipgroups.testing.steps import Off, Step
 from gossipgroups.testing.threads.python_internals import share_hypothesis_example
 from gossipgroups.testing.timeline import timeline
+from gossipgroups.testing.vacuity import advise_on_variables
 
 __tracebackhide__ = True  # pytest shows the program's and the check's frames
 
@@ -102,7 +103,7 @@ class Schedule:
         and the steps' cordons are lifted, but programs that have exited stay down. The run waits for the
         cleanup of every stopped program, because a pending restart on its host cannot begin sooner, and then
         for `within` more seconds. It then checks `after_calm`, stops all programs, and checks `final`. A job
-        that has yet to start, or to be retried, gets up to 60 s more before that stop.
+        that has yet to start, to be retried or to end its first tick gets more time before that stop.
 
         Every periodic job ticks. If its next tick is too far away, all wall clocks jump when the program
         first calls for the job. The checks read the same time as the hosts.
@@ -157,8 +158,9 @@ class Schedule:
             - a job never started, although the schedule has no fault, or all hosts run at its end;
             - every program exited before the first step, and `always` or `after_calm` are the only checks.
 
-            If the schedule's faults may be the reason, or if only some programs exited too early to be
-            checked, the run causes a `RuntimeWarning` instead. To delay the faults, pass `ready`.
+            If the schedule's faults may be the reason, if only some programs exited too early to be checked,
+            or if no tick of a job ends within 600 s without faults, the run causes a `RuntimeWarning`
+            instead. To delay the faults, pass `ready`.
         """
         if not isinstance(ready_within, int | float) or not 0 <= ready_within < inf:
             raise InvalidValue(
@@ -175,11 +177,7 @@ class Schedule:
             within=within,
             ready_within=ready_within,
         )
-        for step in dropwhile(lambda step: isinstance(step, Off), self.steps):
-            if isinstance(step, Off):
-                raise InvalidValue(
-                    f"{step!r} must precede all other steps; later, use Crash({step.host!r}, silent=True)"
-                )
+        _check_steps(self.steps)
         chosen = infer_backend(program) if backend is None else backend
         with SimulatedNetwork(self.seed, hosts=self.hosts, sockets=sockets) as network:
             cluster = Cluster(network, self.hosts, runner_of(network, chosen), program)
@@ -209,8 +207,13 @@ class Schedule:
         if _is_missing_asyncio(error):
             error.add_note('for an asyncio program, pass backend="asyncio"')
         for vacuity in cluster.recorder.vacuity.findings(cluster.recorder.clock()):
-            if vacuity.is_proven and error.args != (vacuity.text,):
+            # If a program has raised, that is why its jobs have not started.
+            may_be_cause = isinstance(error, AssertionError) or vacuity.cause is not None
+            if vacuity.is_proven and may_be_cause and error.args != (vacuity.text,):
                 error.add_note(f"likely cause: {vacuity.text}")
+        if cluster.recorder.vacuity.find_no_cluster() is None:  # that finding has the same advice
+            for advice in advise_on_variables():
+                error.add_note(advice)
         _explain(error, cluster.recorder.history(), page)
         if cluster.recorder.warning:
             error.add_note(f"warning: {cluster.recorder.warning}")
@@ -229,6 +232,16 @@ class Schedule:
         for line in rest:
             printer.break_()
             printer.text(line)
+
+
+def _check_steps(steps: Iterable[Step]) -> None:
+    for step in dropwhile(lambda step: isinstance(step, Off), steps):
+        if isinstance(step, type):
+            raise InvalidValue(f"a schedule cannot have the class {step.__name__}; write {step.__name__}(…)")
+        if isinstance(step, Off):
+            raise InvalidValue(
+                f"{step!r} must precede all other steps; later, use Crash({step.host!r}, silent=True)"
+            )
 
 
 def _is_missing_asyncio(error: BaseException) -> bool:
@@ -252,6 +265,11 @@ def _warning_of(play: Play, recorder: Recorder) -> str | None:
         return recorder.warning
     if vacuity := next(recorder.vacuity.findings(recorder.clock()), None):
         return f"{vacuity.text}. If the faults came too early, pass a 'ready' check to play"
+    if play.unfinished_job is not None:
+        return (
+            f"{play.unfinished_job} was not tested, because no run of it has ended within {LONGEST_RUN:g} s; "
+            "make its fakes quicker, or increase 'within'"
+        )
     return _describe_unchecked(play) if play.unchecked else None
 
 

@@ -50,7 +50,7 @@ class Step:
 
     def take(self, cluster: Cluster) -> bool | None:
         """Apply the step to `cluster`, without waiting. Return `False` if it had no effect."""
-        raise NotImplementedError
+        raise NotImplementedError(f"cannot apply {self!r}; give its class a method take(self, cluster)")
 
     def __repr__(self) -> str:
         """Return the constructor call, omitting arguments that have their default value."""

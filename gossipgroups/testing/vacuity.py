@@ -34,6 +34,8 @@ class VacuityCheck:
     def __init__(self, hosts: tuple[str, ...]) -> None:
         self._hosts = hosts
         self._first_fault_at, self.last_fault_at = inf, -inf
+        self._disturbed_at = inf
+        """The time of the first fault that met running programs, unlike a host that is off at the start."""
         self._first_starts: dict[str, float] = {}
         """When each host first tried to start a coordinator."""
         self._start_error: Exception | None = None
@@ -46,6 +48,13 @@ class VacuityCheck:
     def fault_applied(self, now: float) -> None:
         """Record a step that may disturb the programs."""
         self._first_fault_at, self.last_fault_at = min(self._first_fault_at, now), now
+        if self._first_starts:
+            self._disturbed_at = min(self._disturbed_at, now)
+
+    @property
+    def has_faults(self) -> bool:
+        """Whether any step may have disturbed the programs."""
+        return self._first_fault_at < inf
 
     def coordinator_starting(self, host: str, now: float) -> None:
         """Record that a host has tried to start a coordinator."""
@@ -75,9 +84,9 @@ class VacuityCheck:
         evidence = self.jobs[job]
         if not evidence.has_started:
             return self._can_jobs_start()
-        if evidence.has_only_raised(now):
-            return evidence.failures < MIN_FAILURES and evidence.first_failed_at < self._first_fault_at
-        return is_periodic and not evidence.has_completed and self._first_fault_at == inf
+        # Faults may well have broken a job that first ran after them, which then proves nothing.
+        is_open = evidence.first_called_at < self._disturbed_at and evidence.failures < MIN_FAILURES
+        return is_open and not evidence.has_completed and (is_periodic or evidence.has_only_raised(now))
 
     def find_no_cluster(self) -> Vacuity | None:
         """Return the finding that no cluster formed, if the hosts tried to form one."""
@@ -95,7 +104,7 @@ class VacuityCheck:
             yield no_cluster
         has_any_started = any(evidence.has_started for evidence in self.jobs.values())
         for job, evidence in self.jobs.items():
-            is_expected = job in self._waiting_jobs or (not has_any_started and self._first_fault_at == inf)
+            is_expected = job in self._waiting_jobs or (not has_any_started and not self.has_faults)
             # Faults are expected to keep a job with a majority from starting, so they cause no warning.
             if not evidence.has_started and is_expected and self._can_jobs_start():
                 text = (
@@ -114,7 +123,7 @@ class VacuityCheck:
                 yield Vacuity(text, evidence.first_error, is_proven)
 
     def _can_jobs_start(self) -> bool:
-        return self._first_fault_at == inf or self._are_all_up
+        return not self.has_faults or self._are_all_up
 
     def _had_time_to_meet(self) -> bool:
         last_start = max(self._first_starts.get(host, inf) for host in self._hosts)
@@ -130,6 +139,10 @@ class VacuityCheck:
                 f"the coordinators on {', '.join(sorted(names))} never saw each other; give "
                 "them the same cluster name and keys, and either no seeds or simulated hosts as seeds"
             )
-        if os.environ.get(variable := VARIABLES["seeds"]):
-            text += f"; simulated programs read {variable}, so unset it if it names real hosts"
-        return text
+        return text + "".join(f"; {advice}" for advice in advise_on_variables())
+
+
+def advise_on_variables() -> Iterator[str]:
+    """Yield the advice for a shell whose variables may be meant for real hosts, if it has any."""
+    if names := [variable for variable in VARIABLES.values() if os.environ.get(variable)]:
+        yield f"simulated programs read {', '.join(names)}, so unset those that describe real hosts"

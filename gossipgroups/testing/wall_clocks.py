@@ -43,7 +43,10 @@ class WallClocks:
             if key is None:
                 return None
             keys = ", ".join(sorted({repr(name.key) for name in self._recorder.timetables})) or "none"
-            raise InvalidValue(f"cannot make job {key!r} tick; pass the key of a periodic job ({keys})")
+            raise InvalidValue(
+                f"cannot make job {key!r} tick; pass the key of a periodic job that the program has called "
+                f"for ({keys}), or delay the steps with 'ready'"
+            )
         wall = self._wall_time(job)
         seconds = (self._recorder.timetables[job].after(wall + round(early * 1000)) - wall) / 1000
         if seconds <= MAX_WAIT + early:

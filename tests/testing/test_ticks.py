@@ -11,7 +11,7 @@ import pytest
 from hypothesis import Phase, given, settings
 
 import gossipgroups as gg
-from gossipgroups.testing import Crash, Schedule, Start, Step, Tick, Wait
+from gossipgroups.testing import BadLines, Crash, Off, Schedule, Start, Step, Tick, Wait
 from gossipgroups.testing.clocks import WALL_TIME_AT_ZERO
 from gossipgroups.testing.strategies import PATIENT, schedules
 from tests.testing import nightly_bugs
@@ -88,6 +88,28 @@ def test_job_that_always_raises_fails_the_play(backend, steps):
     program = getattr(Program(Row([], job=job, schedule=NIGHTLY), print), backend)
     with pytest.raises(AssertionError, match=r"job 'job' of 'workers' .* raised, first KeyError"):
         Schedule(HOSTS, steps).play(program, backend=backend, within=2)
+
+
+class Broken(Jobs):
+    async def run(self, key, tick):
+        await super().run(key, tick)
+        raise KeyError("slots")
+
+
+def test_job_that_raises_after_minutes_fails_a_short_play():
+    with pytest.raises(AssertionError, match="each of its runs raised"):
+        Schedule(("alpha",)).play(Broken(report=NIGHTLY, run_time=200).program, backend="asyncio", within=0)
+
+
+def test_job_that_never_ends_causes_a_warning():
+    with pytest.warns(RuntimeWarning, match="job 'report' of 'workers' was not tested, because no run"):
+        Schedule(("alpha",)).play(Jobs(report=NIGHTLY, run_time=1e6).program, backend="asyncio", within=0)
+
+
+@pytest.mark.parametrize(("step", "run_time"), [(Off("alpha"), 0), (BadLines(latency=0.01), 6)], ids=str)
+def test_job_that_always_raises_causes_a_warning_if_a_fault_may_be_the_reason(step, run_time):
+    with pytest.warns(RuntimeWarning, match="each of its runs raised"):
+        Broken(report=NIGHTLY, run_time=run_time).play(step)
 
 
 def test_job_that_raises_once_gets_another_tick():
@@ -183,6 +205,11 @@ def test_key_or_seed_chooses_the_job(step, seed, expected):
 def test_unknown_key_is_refused():
     with pytest.raises(gg.InvalidValue, match=r"cannot make job 'reprot' tick.*\('report'\)"):
         Jobs(report=NIGHTLY).play(Tick("reprot"))
+
+
+def test_class_in_place_of_a_step_is_refused():
+    with pytest.raises(gg.InvalidValue, match=r"write Tick\(…\)"):
+        Jobs(report=NIGHTLY).play(Tick)
 
 
 @pytest.mark.parametrize("arguments", [{"key": 3}, {"early": -1}, {"early": "1s"}], ids=str)

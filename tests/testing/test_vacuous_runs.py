@@ -257,3 +257,21 @@ def test_one_coordinator_needs_no_peer():
         await (member_program("gossip:///shop")(host) if host == "beta" else asyncio.Event().wait())
 
     play(program)
+
+
+def test_error_of_the_program_is_not_blamed_on_its_job():
+    async def give_up(coordinator):
+        raise KeyError("setting")
+
+    with pytest.raises(KeyError) as caught:
+        play(program_of(call_for("planner"), give_up), ())
+    assert "likely cause" not in "".join(caught.value.__notes__)
+
+
+@pytest.mark.parametrize(("name", "value"), [("ADVERTISE", "192.168.1.5"), ("KEYS", "/no/such.keys")])
+def test_failure_names_the_variables_that_the_programs_have_read(name, value, monkeypatch):
+    monkeypatch.setenv(f"GOSSIPGROUPS_{name}", value)
+    with pytest.raises(
+        (AssertionError, gg.InvalidValue), match=f"programs read GOSSIPGROUPS_{name}, so unset"
+    ):
+        play(member_program("gossip:///shop"), ())
