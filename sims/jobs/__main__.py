@@ -17,7 +17,7 @@ from sims.jobs.search import Finding, try_seed
 from sims.processes.progress import open_progress
 from sims.scripts.command import on_interrupt, resume_advice
 
-CPU_SECONDS = {"plain": 1.0, "share": 1.5, "fleet": 4.0, "requests": 2.0, "network": 2.0, "periodic": 2.0}
+CPU_SECONDS = {"plain": 1.0, "share": 2.5, "fleet": 4.0, "requests": 2.0, "network": 2.0, "periodic": 2.0}
 """The rough cost of one schedule. A majority lease doubles it."""
 DEFAULT_CPU_SECONDS = 100
 

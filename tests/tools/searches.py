@@ -156,7 +156,7 @@ SEARCHES: dict[str, Search] = {
         "sims.repair --first-seed {seed} --search {count}", 30, failure=r"^Case\(.*\bseed=(?P<seed>\d+).*"
     ),
     "hypothesis": Tests(_test_files(containing="@given"), 8, RANDOM_PROFILE, HYPOTHESIS_TESTS),
-    "jobs-share": _jobs("--share", 30),
+    "jobs-share": _jobs("--share", 18),
     "keys": Tests(KEY_ROTATIONS, 1, SHIFTED_SEEDS),
     "histories": Histories(),
     "jobs-requests": _jobs("--requests", 20),
