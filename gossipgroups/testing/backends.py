@@ -27,8 +27,19 @@ def infer_backend(program: Any) -> Literal["trio", "asyncio", "threads"]:
     When in doubt, this is "trio", which was the default of released versions. Imports alone prove nothing,
     because one test module may have programs of each kind.
     """
-    names: set[str] = set()
-    pending, seen, uses_loop = [program], set(), False
+    functions = functions_used_by(program)
+    used = [function.__code__.co_names for function in functions]
+    names = set().union(*used)
+    uses_loop = any("asyncio" in each and not _LOOP_NAMES.isdisjoint(each) for each in used)
+    if not ("get_coordinator" in names or uses_loop) or names & _TRIO_NAMES:
+        return "trio"
+    return "asyncio" if any(map(inspect.iscoroutinefunction, functions)) else "threads"
+
+
+def functions_used_by(root: Any) -> set[FunctionType]:
+    """Return a function and those that it refers to, directly or not, except the library's."""
+    pending = [root]
+    seen: set[FunctionType] = set()
     while pending:
         function = pending.pop()
         kind = type(function)  # `isinstance` would evaluate a lazy proxy, and mistake a mock for its spec
@@ -38,14 +49,10 @@ def infer_backend(program: Any) -> Literal["trio", "asyncio", "threads"]:
             pending.append(function.__func__)
         elif kind is FunctionType and function not in seen and not _is_ours(function):
             seen.add(function)
-            names.update(used := function.__code__.co_names)
-            uses_loop |= "asyncio" in used and not _LOOP_NAMES.isdisjoint(used)
-            pending += map(function.__globals__.get, used)
+            pending += map(function.__globals__.get, function.__code__.co_names)
             with suppress(ValueError):  # a variable has no value yet
                 pending += [cell.cell_contents for cell in function.__closure__ or ()]
-    if not ("get_coordinator" in names or uses_loop) or names & _TRIO_NAMES:
-        return "trio"
-    return "asyncio" if any(map(inspect.iscoroutinefunction, seen)) else "threads"
+    return seen
 
 
 def _is_ours(function: object) -> bool:

@@ -53,6 +53,12 @@ class JobEvidence:
         """Record the end of a call, for any reason."""
         self._longest_other = max(self._longest_other, now - self._open_calls.pop(grant, now))
 
+    def excuse_failures(self) -> None:
+        """Forget the exceptions so far, and the calls that raised them."""
+        if self.failures:
+            self.failures, self.first_error = 0, None
+            self.first_called_at = self.first_failed_at = inf
+
     def has_only_raised(self, now: float) -> bool:
         """Return whether some call has raised, and none has done better."""
         if self.has_completed or not self.failures:

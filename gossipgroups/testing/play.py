@@ -3,7 +3,6 @@
 import inspect
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from functools import partial
 from math import inf
 
 import trio
@@ -11,7 +10,7 @@ import trio
 from gossipgroups.errors import InvalidValue
 from gossipgroups.introspection import name_of
 from gossipgroups.jobs.rules.job import Job
-from gossipgroups.process.loop import call_in
+from gossipgroups.testing.backends import functions_used_by
 from gossipgroups.testing.clocks import offset_of_checks
 from gossipgroups.testing.cluster import Cluster, RunningHosts
 from gossipgroups.testing.history import JobName
@@ -26,12 +25,8 @@ FORMATION_TIME = 5.0
 """Seconds allowed for the cluster to form before the first step."""
 READY_TIMEOUT = 60.0
 """Default number of further seconds allowed for the `ready` check to pass."""
-READY_ESTIMATE = 20.0
-"""Seconds that the first `Tick` allows for a `ready` check. If the check passes sooner, that step waits."""
 CHECK_INTERVAL = 0.1
 """Seconds between calls to the `always` check."""
-OFFER_TIME = 0.01
-"""Seconds in which a node learns of a call for a job. The job would miss a tick that is passed sooner."""
 START_TIME = 0.005
 """Seconds from a tick until a healthy owner has called the job."""
 EXTRA_TIME = 60.0
@@ -66,9 +61,11 @@ class Play:
         self._first_tick: Tick | None = None
         """The schedule's first `Tick`, until it is applied."""
         self._first_tick_at = inf
-        """When that step's tick should be due."""
-        self._new_jobs: list[JobName] = []
-        """The periodic jobs that have just got their first caller."""
+        """When that step's tick should be due, even if the `ready` check takes all of its time."""
+        self._time_for_ready = 0.0 if checks.ready is None else checks.ready_within
+        self._plan_first_tick()
+        # Steps that set the clocks have their own plan for the ticks, which a jump would upset.
+        self._plans_ticks = self._first_tick is not None or not any(map(_sets_clocks, steps))
         self._survivors = RunningHosts()
         self.unchecked: tuple[str, ...] = ()
         """The hosts that the checks did not cover, because their programs exited too early."""
@@ -84,8 +81,7 @@ class Play:
     async def run(self) -> None:
         """Play the schedule, and raise the first failure."""
         offset_of_checks.set(lambda: self._cluster.network._clock_advance)
-        self._recorder.on_offer = partial(self._note_offer, trio.lowlevel.current_trio_token())
-        self._plan_first_tick()
+        self._recorder.on_offer = self._note_offer
         await self._cluster.run(self._play_phases)
         if self._checks.final is not None:
             try:
@@ -128,12 +124,13 @@ class Play:
             await self._wait_until_ready(self._checks.ready, self._checks.ready_within)
 
     async def _wait_until_ready(self, ready: Check, seconds: float) -> None:
-        deadline = trio.current_time() + seconds
+        began = trio.current_time()
+        deadline = began + seconds
         while True:
             try:
                 if failure := self._check(ready):
                     raise failure
-                return
+                break
             except AssertionError as error:
                 if trio.current_time() >= deadline:
                     error.add_note(
@@ -143,6 +140,9 @@ class Play:
                     )
                     raise
             await trio.sleep_until(min(trio.current_time() + CHECK_INTERVAL, deadline))
+        if trio.current_time() > began:  # the ticks so far have met a program that was not ready
+            for job in self._recorder.timetables:
+                self._recorder.vacuity.jobs[job].excuse_failures()
 
     async def _wait(self, seconds: float) -> None:
         deadline, always = trio.current_time() + seconds, self._checks.always
@@ -202,6 +202,8 @@ class Play:
             if not awaited or now >= deadline:
                 return
             idle = [job for job in awaited if job in periodic and job not in ticking]
+            if now < began + EXTRA_TIME / 2:  # a first tick may be overdue, and only wait for an owner
+                idle = [job for job in idle if vacuity.jobs[job].has_started]
             needing_tick = [job for job in idle if attempts.get(job) != vacuity.jobs[job].failures]
             attempts |= {job: vacuity.jobs[job].failures for job in needing_tick}
             self._clocks.make_due(needing_tick, within=(deadline - now) / 2)
@@ -210,7 +212,7 @@ class Play:
     # Ticks.
 
     def _plan_first_tick(self) -> None:
-        seconds = FORMATION_TIME + (0.0 if self._checks.ready is None else READY_ESTIMATE)
+        seconds = FORMATION_TIME + self._time_for_ready
         for step in self._steps:
             if isinstance(step, Wait):
                 seconds += step.seconds
@@ -218,30 +220,25 @@ class Play:
                 self._first_tick, self._first_tick_at = step, seconds + LEAD + step.early
                 return
 
-    def _note_offer(self, token: trio.lowlevel.TrioToken, job: Job) -> None:
+    def _note_offer(self, job: Job) -> None:
         """Arrange for a new job to tick. So too if all of its callers have ended before it could."""
-        name = job_name(job)
-        if job.timetable is None or self._recorder.vacuity.jobs[name].has_started:
+        name, now = job_name(job), self._recorder.clock()
+        if job.timetable is None or not self._plans_ticks:
             return
-        if name not in self._recorder.callers():
-            self._new_jobs.append(name)
-            if len(self._new_jobs) == 1:
-                call_in(token, partial(trio.lowlevel.spawn_system_task, self._make_new_jobs_due))
-
-    async def _make_new_jobs_due(self) -> None:
-        await trio.sleep(OFFER_TIME)
-        jobs, self._new_jobs, now = self._new_jobs, [], trio.current_time()
+        if self._recorder.vacuity.jobs[name].has_started or name in self._recorder.callers():
+            return
         waits = sum(step.seconds for step in self._steps if isinstance(step, Wait))
         # The rest of the recovery is for the run, and for what the checks expect to follow from it.
         latest = FORMATION_TIME + waits + self._checks.within / 2
         planned = None
         if self._first_tick is not None and now < self._first_tick_at:
             planned = PlannedTick(self._first_tick.key, self._first_tick_at - now)
-        self._clocks.make_due(jobs, latest - now, planned)
+        self._clocks.make_due([name], latest - now, planned)
 
     async def _reach_tick(self, step: Tick) -> None:
+        patience = 0.0 if self._first_tick is None else self._time_for_ready
         self._first_tick = None
-        if (seconds := self._clocks.approach_tick(step.key, step.early)) is not None:
+        if (seconds := self._clocks.approach_tick(step.key, step.early, patience)) is not None:
             await self._wait(seconds - step.early + START_TIME)
             self._cluster.apply(step, is_fault=False)
 
@@ -262,6 +259,10 @@ class Play:
             hosts = ", ".join(sorted(up)) or "none"
             return AssertionError(f"{_name(check)} does not hold; running: {hosts}")
         return None
+
+
+def _sets_clocks(step: Step) -> bool:
+    return any("set_clock_offset" in one.__code__.co_names for one in functions_used_by(step.take))
 
 
 def _name(check: Check) -> str:

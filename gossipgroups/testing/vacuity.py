@@ -85,7 +85,7 @@ class VacuityCheck:
         if not evidence.has_started:
             return self._can_jobs_start()
         # Faults may well have broken a job that first ran after them, which then proves nothing.
-        is_open = evidence.first_called_at < self._disturbed_at and evidence.failures < MIN_FAILURES
+        is_open = evidence.first_called_at <= self._disturbed_at and evidence.failures < MIN_FAILURES
         return is_open and not evidence.has_completed and (is_periodic or evidence.has_only_raised(now))
 
     def find_no_cluster(self) -> Vacuity | None:
@@ -109,8 +109,8 @@ class VacuityCheck:
             if not evidence.has_started and is_expected and self._can_jobs_start():
                 text = (
                     f"{job} was not tested, because it never started, even without faults; check that its "
-                    "callers join its group, that its majority or min_members fits the hosts, or increase "
-                    "'within'"
+                    "callers join its group and fill any KeySet, and that its majority or min_members fits "
+                    "the hosts, or increase 'within'"
                 )
                 yield Vacuity(text, None, is_proven=True)
             elif evidence.failures >= MIN_FAILURES and evidence.has_only_raised(now):

@@ -4,6 +4,9 @@ A jump spoils every duration that a test measures across it with `time.time()`. 
 and jumps once, when the jobs are first offered and nothing has run yet. It jumps so far that the tick falls
 on the schedule's first `Tick`, which then only has to wait. One jump serves all jobs, because a job whose
 tick has been passed runs it late.
+
+A job misses a tick that passes before its node has learnt of the call. Nodes therefore see a jump a moment
+after the programs, which see it during the call itself.
 """
 
 from collections.abc import Iterable
@@ -11,6 +14,7 @@ from typing import NamedTuple
 
 from gossipgroups.errors import InvalidValue
 from gossipgroups.jobs.rules.schedules import Timetable
+from gossipgroups.testing.clocks import WALL_TIME_AT_ZERO
 from gossipgroups.testing.history import JobName
 from gossipgroups.testing.network import SimulatedNetwork
 from gossipgroups.testing.recorder import Recorder
@@ -19,6 +23,8 @@ LEAD = 2.0
 """Seconds from a jump until the tick, in which its owner notices the jump and prepares the run."""
 MAX_WAIT = 30.0
 """Seconds for which a `Tick` waits rather than move the clocks."""
+OFFER_TIME = 0.01
+"""Seconds in which a node learns of a call for a job."""
 ROUNDING = 0.01
 
 
@@ -37,8 +43,11 @@ class WallClocks:
         self._network = network
         self._recorder = recorder
 
-    def approach_tick(self, key: str | None, early: float) -> float | None:
-        """Bring a job's next tick near, and return the seconds until it is due, unless there is no job."""
+    def approach_tick(self, key: str | None, early: float, patience: float) -> float | None:
+        """Bring a job's next tick near, and return the seconds until it is due, unless there is no job.
+
+        `patience` is the seconds that may be added to `MAX_WAIT`.
+        """
         if (job := self._choose_job(key)) is None:
             if key is None:
                 return None
@@ -49,7 +58,7 @@ class WallClocks:
             )
         wall = self._wall_time(job)
         seconds = (self._recorder.timetables[job].after(wall + round(early * 1000)) - wall) / 1000
-        if seconds <= MAX_WAIT + early:
+        if seconds <= MAX_WAIT + patience + early:
             return seconds
         self._jump(seconds - LEAD - early)
         return LEAD + early
@@ -57,7 +66,8 @@ class WallClocks:
     def make_due(self, jobs: Iterable[JobName], within: float, planned: PlannedTick | None = None) -> None:
         """Jump just so far that these jobs tick `within` some seconds, and a planned `Tick` needs no jump."""
         chosen = None if planned is None else self._choose_job(planned.key)
-        waits = [self._seconds_until_tick(job, after=0) for job in jobs if job != chosen]
+        lag = self._network._lag_of_nodes(self._recorder.clock())
+        waits = [self._seconds_until_tick(job, after=-lag) for job in jobs if job != chosen]
         longest = max((seconds for seconds in waits if seconds > max(within, LEAD)), default=0.0)
         if planned is not None and chosen is not None and self._period_of(chosen) > MAX_WAIT:
             # After a restart of all callers, the clocks may be set already, apart from a rounding error.
@@ -88,9 +98,12 @@ class WallClocks:
     def _wall_time(self, job: JobName) -> int:
         """Read the clock of a job's caller, because the test may have given each host an offset."""
         callers = self._recorder.callers().get(job, self._recorder.hosts)
-        return round(self._network._wall_time_on(self._network.address(callers[0])) * 1000)
+        offset = self._network._clock_offset_of(self._network.address(callers[0]))
+        return round((WALL_TIME_AT_ZERO + self._recorder.clock() + offset) * 1000)
 
     def _jump(self, seconds: float) -> None:
         self._recorder.read_wall_clocks()  # so that it can tell the ticks that were due from those passed
-        self._network._clock_advance += seconds
+        network, now = self._network, self._recorder.clock()
+        network._clock_advance += seconds
+        network._unseen_jump = network._lag_of_nodes(now) + seconds, now + OFFER_TIME
         self._recorder.read_wall_clocks()

@@ -123,10 +123,12 @@ def test_job_that_raises_once_gets_another_tick():
 
 
 @pytest.mark.parametrize("steps", [(), (Wait(3), Tick())], ids=str)
-def test_all_jobs_tick_after_a_single_jump(steps):
-    jobs, advances = Jobs(report=NIGHTLY, prune="30 4 * * SUN", refresh="7m"), set()
+@pytest.mark.parametrize("order", [1, -1])
+def test_all_jobs_tick_once_after_a_single_jump(steps, order):
+    listed = [("report", NIGHTLY), ("prune", "30 4 * * SUN"), ("refresh", "7m")]
+    jobs, advances = Jobs(**dict(listed[::order])), set()
     jobs.play(*steps, always=lambda up: advances.add(round(clock_advance(), 3)))
-    assert all(jobs.ticks.values())
+    assert [len(ticks) for ticks in jobs.ticks.values()] == [1, 1, 1]
     assert len(advances) == 1
 
 
@@ -136,7 +138,7 @@ def test_clocks_stay_if_the_tick_comes_by_itself(schedule, steps):
     assert jobs.ticks["job"]
 
 
-@pytest.mark.parametrize("ready", [None, lambda up: time.monotonic() > 15], ids=["at once", "when ready"])
+@pytest.mark.parametrize("ready", [None, lambda up: time.monotonic() > 35], ids=["at once", "when ready"])
 @pytest.mark.parametrize("steps", [(), (Wait(2), Tick(), Wait(2)), (Tick(early=1),)], ids=str)
 def test_durations_and_ages_on_the_wall_clock_are_true_beside_a_nightly_job(steps, ready):
     jobs = Jobs(report=NIGHTLY, beat="1s")
@@ -144,6 +146,50 @@ def test_durations_and_ages_on_the_wall_clock_are_true_beside_a_nightly_job(step
     jobs.play(*steps, ready=ready, always=lambda up: 0 <= time.time() - beats[-1] < 2)
     assert jobs.ticks["report"] == [FIRST_NIGHT]
     assert max(later - earlier for earlier, later in pairwise(beats)) < 2
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_no_job_runs_before_the_jump(seed):
+    advances = set()
+
+    async def relay():
+        advances.add(round(clock_advance()))
+        await asyncio.Event().wait()
+
+    async def program(host):
+        async with gg.get_coordinator() as coordinator:
+            await coordinator.join_group("workers", create=True)
+            await asyncio.gather(
+                gg.run_in_one(coordinator, "workers", relay, key="relay"),
+                gg.run_every(coordinator, "workers", "7m", lambda tick: asyncio.sleep(0), key="refresh"),
+                gg.run_every(coordinator, "workers", NIGHTLY, lambda tick: asyncio.sleep(0), key="report"),
+            )
+
+    schedule = Schedule(HOSTS, seed=seed)
+    schedule.play(program, backend="asyncio", within=0, final=lambda up: advances == {round(clock_advance())})
+
+
+def test_overdue_tick_is_awaited_without_a_jump():
+    reboots = [step for host in HOSTS[:2] for step in (Crash(host, silent=True), Start(host))]
+    for seed in range(4):
+        jobs = Jobs(report=NIGHTLY).play(Tick(early=1), *reboots, seed=seed, within=0)
+        assert jobs.ticks["report"] == [FIRST_NIGHT]
+
+
+def test_tick_that_raises_before_the_program_is_ready_proves_nothing():
+    Broken(report=NIGHTLY).play(Crash("alpha"), ready=lambda up: time.monotonic() > 8)
+    with pytest.raises(AssertionError, match="each of its runs raised"):
+        Broken(report=NIGHTLY).play(ready=lambda up: time.monotonic() > 8)
+
+
+def test_step_that_sets_the_clocks_gets_only_its_own_night():
+    @dataclass(frozen=True, repr=False)
+    class NextDay(Step):
+        def take(self, cluster):
+            for host in HOSTS:
+                cluster.network.set_clock_offset(host, 86400)
+
+    assert Jobs(report=NIGHTLY).play(NextDay()).ticks["report"] == [FIRST_NIGHT]
 
 
 def test_job_that_is_offered_late_ticks():

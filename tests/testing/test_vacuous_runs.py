@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from itertools import count
 
 import pytest
@@ -275,3 +275,17 @@ def test_failure_names_the_variables_that_the_programs_have_read(name, value, mo
         (AssertionError, gg.InvalidValue), match=f"programs read GOSSIPGROUPS_{name}, so unset"
     ):
         play(member_program("gossip:///shop"), ())
+
+
+@pytest.mark.parametrize("is_filled", [False, True])
+def test_list_of_keys_may_be_empty_but_must_be_given(is_filled):
+    async def serve(coordinator):
+        keys = gg.KeySet(count=2)
+        call = asyncio.create_task(gg.run_keys(coordinator, "workers", keys, idle))
+        await asyncio.sleep(3)
+        if is_filled:
+            keys.replace([])
+        await call
+
+    with nullcontext() if is_filled else pytest.raises(AssertionError, match="fill any KeySet"):
+        play(program_of(serve), ())
