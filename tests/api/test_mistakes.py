@@ -146,7 +146,7 @@ def test_play_names_the_variable_that_has_seeds_for_real_hosts(monkeypatch, is_e
 
     with pytest.raises(AssertionError, match="no cluster formed") as caught:
         Schedule(("a", "b")).play(program, always=lambda running: True, within=5)
-    assert ("GOSSIPGROUPS_SEEDS, so unset it" in str(caught.value)) == is_exported
+    assert ("GOSSIPGROUPS_SEEDS, so unset" in str(caught.value)) == is_exported
 
 
 def test_objects_show_their_state(coordinator):
