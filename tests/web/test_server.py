@@ -158,7 +158,8 @@ async def test_client_disconnect_is_not_an_internal_error(coordinator, internal_
 def test_server_crash_is_logged_and_membership_continues(coordinator, monkeypatch, internal_errors):
     monkeypatch.setattr(uvicorn.Server, "run", Mock(side_effect=KeyError))
     with serving(coordinator) as url:
-        with pytest.raises(httpx.NetworkError):
+        # If the reset meets the request's write, httpx ignores it, and then reads the end of the stream.
+        with pytest.raises((httpx.NetworkError, httpx.RemoteProtocolError)):
             get(url)
         assert [record.args["component"] for record in internal_errors] == ["the HTTP server"]
         assert coordinator.join_group("g", create=True).get(LIMIT)
