@@ -77,7 +77,8 @@ class Tick(Step):
     """Advance to the next tick of a periodic job, so that the following step meets its run.
 
     If that tick is over 30 s away, all wall clocks jump, and other jobs run late the ticks that they pass.
-    The first `Tick` of a schedule usually needs no jump, because the clocks were set for it at the start.
+    The first `Tick` of a schedule usually needs no jump, because the clocks were set for it at the start. It
+    then also waits for the part of `ready_within` that a `ready` check has not used.
 
     Attributes:
         key: The job's key. By default, the schedule's seed chooses a job, and 0 chooses the rarest.
