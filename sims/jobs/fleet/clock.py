@@ -12,6 +12,8 @@ from typing import Any
 
 import trio
 
+from gossipgroups.transport.turns import Turns
+
 is_on_machine = ContextVar("is_on_machine", default=False)
 
 
@@ -59,6 +61,15 @@ class MachineClock:
             return opened
 
         network.connections = connections
+        bind_socket = network._udp.bind
+
+        def bind(*arguments: Any, **options: Any) -> Any:
+            socket = bind_socket(*arguments, **options)
+            if is_on_machine.get():  # the network's timers keep the true time, so its own task must wait
+                socket.schedule_turns = lambda turn, slack: Turns(socket.readable, turn)
+            return socket
+
+        network._udp.bind = bind
 
     def stop(self) -> None:
         self._stopped_at = self._true_time()
