@@ -230,6 +230,11 @@ class Cluster:
         """Lift a host's cordon. Return `False` if no node could be told."""
         return change_cordon(self._reachable_handles(host), self.network.address(host), is_set=False)
 
+    @property
+    def has_cordoned(self) -> bool:
+        """Whether a step has ever set a cordon."""
+        return bool(self._cordoned)
+
     def lift_cordons(self) -> None:
         """Lift the cordons that steps have set, but not the program's own."""
         for address in self._cordoned:

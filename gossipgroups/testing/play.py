@@ -29,6 +29,8 @@ CHECK_INTERVAL = 0.1
 """Seconds between calls to the `always` check."""
 START_TIME = 0.005
 """Seconds from a tick until a healthy owner has called the job."""
+IDLE_OPERATOR_INTERVAL = 5.0
+"""Seconds between the operator's looks at a program that has no job yet. Each look costs a task switch."""
 EXTRA_TIME = 60.0
 """Seconds after the recovery in which a job may still show that it works."""
 LONGEST_RUN = 600.0
@@ -168,10 +170,10 @@ class Play:
                     self._check_always(always)
         # Ending as soon as the check passes would miss whatever the last fault has yet to cause.
         deadline = trio.current_time() + within
-        while (remaining := deadline - trio.current_time()) > FORGET_INTERVAL:
+        while (remaining := deadline - trio.current_time()) > (interval := self._operator_interval()):
             forget_exited_nodes(self._recorder)
             self._cluster.lift_cordons()  # one may still have been spreading when the faults ended
-            await self._wait(FORGET_INTERVAL)
+            await self._wait(interval)
         await self._wait(remaining)
         if after_calm is not None:
             try:
@@ -180,6 +182,10 @@ class Play:
             except AssertionError as error:
                 error.add_note(f"the check still failed {within:g} s after the faults were cleared")
                 raise
+
+    def _operator_interval(self) -> float:
+        has_work = bool(self._recorder.vacuity.jobs) or self._cluster.has_cordoned
+        return FORGET_INTERVAL if has_work else IDLE_OPERATOR_INTERVAL
 
     async def _give_jobs_time(self) -> None:
         """Wait for the jobs that have yet to start, or to be retried, so that a short play condemns none."""
