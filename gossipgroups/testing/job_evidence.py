@@ -12,6 +12,8 @@ MIN_FAILURES = 2
 """A single exception is what retries are for."""
 ROUNDING = 0.01
 """Seconds by which two calls that do the same can differ."""
+MAX_SPREAD = 1.0
+"""Seconds by which the calls of a job can differ if all fail for one reason."""
 
 
 class JobEvidence:
@@ -27,6 +29,7 @@ class JobEvidence:
         self.first_error: BaseException | None = None
         self.first_called_at = self.first_failed_at = inf
         self._longest_failure = self._longest_other = 0.0
+        self._shortest_failure = inf
         self._open_calls: dict[Grant, float] = {}
         """When each call began that has not ended."""
 
@@ -34,6 +37,11 @@ class JobEvidence:
     def is_running(self) -> bool:
         """Whether a call is under way."""
         return bool(self._open_calls)
+
+    @property
+    def has_failed_alike(self) -> bool:
+        """Whether all exceptions came at about the same point. Those that faults cause come at any time."""
+        return self._longest_failure - self._shortest_failure <= MAX_SPREAD
 
     def called(self, grant: Grant, now: float) -> None:
         """Record a call of the function."""
@@ -45,7 +53,9 @@ class JobEvidence:
         if grant not in self._open_calls or self._open_calls[grant] < last_fault_at:
             return
         self.failures += 1
-        self._longest_failure = max(self._longest_failure, now - self._open_calls.pop(grant))
+        seconds = now - self._open_calls.pop(grant)
+        self._shortest_failure = min(self._shortest_failure, seconds)
+        self._longest_failure = max(self._longest_failure, seconds)
         if self.first_error is None:
             self.first_error, self.first_failed_at = error, now
 

@@ -120,7 +120,8 @@ class VacuityCheck:
                     "needs with a fake"
                 )
                 is_proven = evidence.first_failed_at < self._first_fault_at
-                yield Vacuity(text, evidence.first_error, is_proven)
+                if is_proven or evidence.has_failed_alike:
+                    yield Vacuity(text, evidence.first_error, is_proven)
 
     def _can_jobs_start(self) -> bool:
         return not self.has_faults or self._are_all_up

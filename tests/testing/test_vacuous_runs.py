@@ -3,7 +3,7 @@
 import asyncio
 import time
 from contextlib import nullcontext, suppress
-from itertools import count
+from itertools import count, cycle
 
 import pytest
 import trio
@@ -289,3 +289,16 @@ def test_list_of_keys_may_be_empty_but_must_be_given(is_filled):
 
     with nullcontext() if is_filled else pytest.raises(AssertionError, match="fill any KeySet"):
         play(program_of(serve), ())
+
+
+def test_job_whose_runs_end_at_various_times_after_a_fault_passes():
+    """As when a store fences each owner out once another has begun."""
+    lifetimes = cycle([6, 0.2, 8])
+
+    async def job():
+        await asyncio.sleep(next(lifetimes))
+        fail()
+
+    play(
+        program_of(lambda coordinator: gg.run_in_one(coordinator, "workers", job)), (Partition(()), Wait(25))
+    )
