@@ -68,6 +68,7 @@ class Play:
         self._plan_first_tick()
         # Steps that set the clocks have their own plan for the ticks, which a jump would upset.
         self._plans_ticks = self._first_tick is not None or not any(map(_sets_clocks, steps))
+        self._failures_at_added_tick: dict[JobName, int] = {}
         self._survivors = RunningHosts()
         self.unchecked: tuple[str, ...] = ()
         """The hosts that the checks did not cover, because their programs exited too early."""
@@ -192,7 +193,6 @@ class Play:
         recorder, vacuity = self._recorder, self._recorder.vacuity
         jobs, began = list(recorder.callers()), trio.current_time()
         deadline = began + EXTRA_TIME
-        attempts: dict[JobName, int] = {}
         while True:
             # A job that is offered only now may be one of an endless series, and has had no time.
             jobs = [job for job in jobs if job in recorder.callers()]
@@ -210,12 +210,18 @@ class Play:
             idle = [job for job in awaited if job in periodic and job not in ticking]
             if now < began + EXTRA_TIME / 2:  # a first tick may be overdue, and only wait for an owner
                 idle = [job for job in idle if vacuity.jobs[job].has_started]
-            needing_tick = [job for job in idle if attempts.get(job) != vacuity.jobs[job].failures]
-            attempts |= {job: vacuity.jobs[job].failures for job in needing_tick}
-            self._clocks.make_due(needing_tick, within=(deadline - now) / 2)
+            self._add_ticks(idle, within=(deadline - now) / 2)
             await trio.sleep(FORGET_INTERVAL)
 
     # Ticks.
+
+    def _add_ticks(self, jobs: list[JobName], within: float) -> None:
+        """Give each job one more tick for each failure. Another jump would skip a tick that is pending."""
+        for job in jobs:
+            failures = self._recorder.vacuity.jobs[job].failures
+            if self._failures_at_added_tick.get(job) != failures:
+                self._failures_at_added_tick[job] = failures
+                self._clocks.make_due([job], within)
 
     def _plan_first_tick(self) -> None:
         seconds = FORMATION_TIME + self._time_for_ready
