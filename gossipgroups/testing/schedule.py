@@ -117,7 +117,7 @@ class Schedule:
         Args:
             program: A function that is called with the host name at each start. It should run until it is
                 stopped. See docs/simulated-network.md#programs-that-exit.
-            always: A check that must pass every 0.1 s, from the first step onwards.
+            always: A check that must pass every 0.1 s, from the first step to the end of the recovery.
             after_calm: A check that must pass at the end of the recovery.
             final: A check of the whole run, after all programs have exited. It receives the hosts that were
                 running until then.

@@ -3,7 +3,8 @@
 A jump spoils every duration that a test measures across it with `time.time()`. A play therefore looks ahead,
 and jumps once, when the jobs are first offered and nothing has run yet. It jumps so far that the tick falls
 on the schedule's first `Tick`, which then only has to wait. One jump serves all jobs, because a job whose
-tick has been passed runs it late.
+tick has been passed runs it late. A second jump follows only for a later `Tick`, a job that is offered later,
+or a first tick that was lost or has raised.
 
 A job misses a tick that passes before its node has learnt of the call. Nodes therefore see a jump a moment
 after the programs, which see it during the call itself.
@@ -26,6 +27,7 @@ MAX_WAIT = 30.0
 OFFER_TIME = 0.01
 """Seconds in which a node learns of a call for a job."""
 ROUNDING = 0.01
+"""Seconds by which a planned tick may be off, because timetables count whole milliseconds."""
 
 
 class PlannedTick(NamedTuple):
